@@ -145,7 +145,7 @@ func (m *Machine) runClaimPart(c *logv1.Command, p claimPart) {
 	p.reply.open = false
 	if stored := p.reply.bytes; stored > 0 {
 		p.reply.bytes = answerBytes(p.reply.result)
-		m.countAnswer(c.GetRepeat().GetSession(), p.reply.bytes-stored)
+		m.countAnswer(m.live[c.GetRepeat().GetSession()], p.reply.bytes-stored)
 	}
 }
 

@@ -128,7 +128,7 @@ func (m *Machine) markResumable(s *session) {
 	changed := *s
 	changed.resumable = true
 	m.covers(s, -1)
-	m.sessions.Set(s.id, &changed)
+	m.replaceSession(&changed)
 	m.covers(&changed, 1)
 	m.batch.out.Rescan = true
 }

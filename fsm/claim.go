@@ -34,10 +34,11 @@ func (m *Machine) lane(s *session, lane uint32) (logv1.Empty, *logv1.Refusal) {
 
 // claim hands out at most one job, and fills in the answer unless it refuses.
 func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.Refusal {
-	s, refusal := m.touch(id)
+	live, refusal := m.hear(id)
 	if refusal != nil {
 		return refusal
 	}
+	s := live.session
 	empty, refusal := m.lane(s, lane)
 	if refusal != nil {
 		return refusal
@@ -46,7 +47,6 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		out.Empty = empty
 		return nil
 	}
-	live := m.live[id]
 	mayPass := m.rules >= 8 && (s.isShared() || s.lanes[lane].GetMemoryBytes() > 0)
 	for expired := 0; expired < maxExpiredInClaim; {
 		pick, ok := m.next(s, live, lane)
@@ -145,7 +145,7 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 		m.setWarmth(s.id, w)
 	}
 	if c.lease > m.settings.GetLimits().GetLeaseMs() { // a shorter lease does not extend the session
-		m.indexSession(s.id)
+		m.indexSession(live)
 	}
 	var before turn
 	if s.user == "" {
@@ -167,7 +167,7 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 		live.fences = append(live.fences, fence)
 		uses := usesOf(j)
 		live.count(live.capacity, c.lane, &uses, 1)
-		live.leases[c.lease]++
+		live.leases = slices.Insert(live.leases, live.leasesUpTo(c.lease), c.lease)
 	}
 	m.countRunning(j.Queue, j.User, 1)
 	m.occupy(fence, j)
@@ -191,10 +191,9 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 		if live.capacity.isShared() || live.hold != nil || live.suspect {
 			m.reoffer(c.session)
 		}
-		if live.leases[c.lease]--; live.leases[c.lease] == 0 {
-			delete(live.leases, c.lease)
-			m.indexSession(c.session)
-		}
+		at = live.leasesUpTo(c.lease) - 1
+		live.leases = slices.Delete(live.leases, at, at+1)
+		m.indexSession(live)
 		m.freed(c.session, c.lane)
 	}
 	m.countRunning(j.Queue, j.User, -1)

@@ -201,7 +201,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 		}
 		return c.ownedJob(r)
 	}
-	c.extras.set(id, m.extrasOf(j))
+	c.extras.set(j, m.extrasBytes(j))
 	u := c.user(j.User)
 	u.busy++
 	u.bytes += bytes
@@ -281,7 +281,7 @@ func (c *check) checkUsers() error {
 
 func (c *check) checkSessions() (err error) {
 	m := c.m
-	if m.sessions.Len() != m.pulses.Len() || m.sessions.Len() != len(m.live) || m.sessions.Len() != m.sessionEnds.Len() ||
+	if m.sessions.Len() > m.pulses.Len() || m.sessions.Len() != len(m.live) || m.sessions.Len() != m.sessionEnds.Len() ||
 		m.sessions.Len() != len(m.byName)+len(m.byClient) {
 		return fmt.Errorf("%d sessions, %d pulses, %d derived, %d timers", m.sessions.Len(), m.pulses.Len(), len(m.live), m.sessionEnds.Len())
 	}
@@ -289,6 +289,10 @@ func (c *check) checkSessions() (err error) {
 	m.sessions.Scan(func(id uint64, s *session) bool {
 		use := idleWorker.clone(s)
 		live := m.live[id]
+		if p, _ := m.pulses.Get(id); live.session != s || live.pulse != p || len(live.leases) != len(live.fences) {
+			err = fmt.Errorf("the derived state of session %d is out of date", id)
+			return false
+		}
 		for _, fence := range live.fences {
 			cl, ok := m.claims.Get(fence)
 			if !ok || cl.session != id {
@@ -322,7 +326,9 @@ func (c *check) checkSessions() (err error) {
 
 func (c *check) checkBytes() error {
 	m := c.m
-	m.answers.Scan(func(a answer) bool { c.bytes += answerBytes(a.whole().result); return true })
+	for _, a := range m.answers {
+		c.bytes += answerBytes(a.whole().result)
+	}
 	m.keys.Scan(func(id string, _ *logv1.KeyRecord) bool { c.bytes += keyBytes(id); return true })
 	if c.bytes != m.bytes || m.keyEnds.Len() != m.keys.Len() {
 		return fmt.Errorf("%d bytes, counted %d; %d keys, %d timers", c.bytes, m.bytes, m.keys.Len(), m.keyEnds.Len())

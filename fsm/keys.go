@@ -474,7 +474,7 @@ func (m *Machine) KeyUsage(name string) *logv1.KeyQuota {
 	held := m.ledger.keys.get(name)
 	newUsers, _ := m.newUsersOf(name)
 	return &logv1.KeyQuota{
-		MaxJobs: held[heldJobs], MaxBytes: held[heldJobBytes] + m.extras.held[extrasHolder{byKey, name}],
+		MaxJobs: held[heldJobs], MaxBytes: held[heldJobBytes] + m.extras.bytesOf(extrasHolder{byKey, name}),
 		MaxIdempotencyKeys: held[heldIdempotencyKeys], MaxQueues: held[heldQueues],
 		MaxSchedules: held[heldSchedules], MaxSessions: held[heldSessions], MaxUsers: held[heldUsers], MaxNewUsersPerMinute: newUsers,
 	}

@@ -240,12 +240,11 @@ func (l *ledger) countRest(f *facts) {
 	f.sessions.Scan(func(_ uint64, s *session) bool { l.countSession(s, 1); return true })
 	f.gates.Scan(func(g *gate) bool { l.countGate(g, 1); return true })
 	f.introduced.Scan(func(_, key string) bool { l.chargeKey(key, &holding{heldUsers: 1}, 1); return true })
-	f.answers.Scan(func(a answer) bool {
-		if s, live := f.sessions.Get(a.session); live {
+	for session, a := range f.answers {
+		if s, live := f.sessions.Get(session); live {
 			l.chargeKey(s.by, &holding{heldAnswerBytes: a.bytes}, 1)
 		}
-		return true
-	})
+	}
 	room := jobstore.NewRecord()
 	output := func(p piece) bool {
 		if rec, ok := f.jobs.Look(p.job, room); ok {
@@ -273,14 +272,11 @@ func (m *Machine) countGrowth(j *logv1.Job, grown int64) {
 	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
 }
 
-// countAnswer counts the bytes of a stored answer of a live session.
-func (m *Machine) countAnswer(session uint64, bytes int64) {
+// countAnswer counts the bytes of a stored answer. live is nil if its session has ended.
+func (m *Machine) countAnswer(live *sessionLive, bytes int64) {
 	m.bytes += bytes
-	if len(m.apiKeyLive) == 0 {
-		return
-	}
 	// The session keeps its key's holding from being dropped.
-	if live := m.live[session]; live != nil && live.holding != nil {
+	if len(m.apiKeyLive) > 0 && live != nil && live.holding != nil {
 		live.holding[heldAnswerBytes] += bytes
 	}
 }

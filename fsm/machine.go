@@ -35,13 +35,9 @@ type Machine struct {
 	// room for the next records of decisions, and for the events of the next batch.
 	newDecisions []logv1.DecisionRecord
 	events       []Event
-	hints        hints
-}
-
-// hints remember where the last search of a tree ended, because the next one usually ends nearby.
-// They affect no result. A search changes its hint, so reads must not use them.
-type hints struct {
-	newAnswer, oldAnswer btree.PathHint
+	// streamHint is where the last search of streams ended. A search changes it, so reads must not use it.
+	streamHint btree.PathHint
+	snapshots  uint64 // how many were taken
 }
 
 // facts is what a snapshot holds. Values in the trees are immutable, and every tree copies in O(1).
@@ -67,9 +63,8 @@ type facts struct {
 	jobs     *jobstore.Table
 	claims   *btree.Map[uint64, claim] // by fence: the live ones
 	sessions *btree.Map[uint64, *session]
-	pulses   *btree.Map[uint64, pulse] // keys = those of sessions
+	pulses   *btree.Map[uint64, *pulse] // of every live session; see also dropPulse
 	ended    *btree.Map[uint64, *session]
-	answers  *btree.BTreeG[answer]
 	keys     *btree.Map[string, *logv1.KeyRecord] // by user, NUL, key
 	turns    *btree.BTreeG[turn]
 	users    *btree.Map[string, int64] // idle since; 0: busy
@@ -187,8 +182,8 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 	return facts{
 		epoch: epoch, rules: 1,
 		queues: new(btree.Map[string, *logv1.QueueRecord]), jobs: newJobTable(store),
-		claims: new(btree.Map[uint64, claim]), sessions: new(btree.Map[uint64, *session]), pulses: new(btree.Map[uint64, pulse]),
-		ended: new(btree.Map[uint64, *session]), answers: newTree(answerLess), keys: new(btree.Map[string, *logv1.KeyRecord]),
+		claims: new(btree.Map[uint64, claim]), sessions: new(btree.Map[uint64, *session]), pulses: new(btree.Map[uint64, *pulse]),
+		ended: new(btree.Map[uint64, *session]), keys: new(btree.Map[string, *logv1.KeyRecord]),
 		turns: newTree(turnLess), users: new(btree.Map[string, int64]), nodes: new(btree.Map[string, *logv1.SetNode]),
 		decisions: new(btree.Map[uint64, *logv1.DecisionRecord]), chunks: newTree(chunkLess), streams: newTree(streamLess),
 		schedules: new(btree.Map[string, *scheduleRec]), waiting: newTree(waitingLess), ticks: newTree(tickLess),

@@ -18,8 +18,10 @@ func (m *Machine) output(o *logv1.Output, res *logv1.Result) {
 		return
 	}
 	out := &logv1.OutputResult{Statuses: make([]*logv1.OutputStatus, len(o.GetParts()))}
+	statuses := make([]logv1.OutputStatus, len(o.GetParts()))
 	for i, p := range o.GetParts() {
-		out.Statuses[i] = m.outputPart(s.id, p)
+		out.Statuses[i] = &statuses[i]
+		m.outputPart(s.id, p, &statuses[i])
 	}
 	res.Value = &logv1.Result_Output{Output: out}
 }
@@ -39,23 +41,25 @@ func checkOutput(o *logv1.Output) *logv1.Refusal {
 }
 
 // outputPart stores all of a part or nothing; the lease is renewed in any case.
-func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputStatus {
+func (m *Machine) outputPart(session uint64, p *logv1.OutputPart, out *logv1.OutputStatus) {
 	c, old, ok := m.held(session, p.GetFence())
 	if !ok {
-		return &logv1.OutputStatus{Status: logv1.ClaimStatus_CLAIM_STATUS_LOST}
+		out.Status = logv1.ClaimStatus_CLAIM_STATUS_LOST
+		return
 	}
 	j := old.Job
-	out := &logv1.OutputStatus{Status: m.renew(p.GetFence(), c, old), End: m.endOf(j.Id, j.Attempt)}
+	last := m.lastPiece(j)
+	out.Status, out.End = m.renew(p.GetFence(), c, old), last.end()
 	if j.State == cancelled {
-		return out
+		return
 	}
 	fresh, refusal := beyond(out.End, p.GetOffset(), p.GetData())
 	out.Refusal = firstOf(refusal, checkProgress(p.GetProgress()), m.roomForOutput(j, len(fresh), len(p.GetProgress().GetMessage())))
 	if out.Refusal != nil {
-		return out
+		return
 	}
 	if len(fresh) > 0 {
-		m.growOutput(j, fresh)
+		m.growOutput(j, last, fresh)
 		out.End += uint64(len(fresh))
 	}
 	if p.GetProgress() != nil {
@@ -66,7 +70,6 @@ func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputS
 	if len(fresh) > 0 || p.GetProgress() != nil {
 		m.batch.grown = append(m.batch.grown, j.Id)
 	}
-	return out
 }
 
 // beyond is what of data lies behind end: what was received before is ignored.
@@ -106,9 +109,9 @@ func (m *Machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal
 }
 
 // growOutput appends to the output of a job's attempt, and counts it for the job's owner.
-func (m *Machine) growOutput(j *logv1.Job, data []byte) {
+func (m *Machine) growOutput(j *logv1.Job, last piece, data []byte) {
 	before := m.kept[j.Id]
-	m.appendOutput(j.Id, j.Attempt, data)
+	m.appendOutput(last, data)
 	m.ledger.countOutput(j, m.kept[j.Id]-before)
 	m.indexExtras(j)
 }
@@ -122,9 +125,10 @@ func (m *Machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
 	if n := len(r.GetData()); n > MaxAppendBytes {
 		return invalid("rest", decimal(int64(n)), "at most 1048576 bytes")
 	}
-	fresh, refusal := beyond(m.endOf(j.Id, j.Attempt), r.GetOffset(), r.GetData())
+	last := m.lastPiece(j)
+	fresh, refusal := beyond(last.end(), r.GetOffset(), r.GetData())
 	if refusal == nil && len(fresh) > 0 {
-		m.growOutput(j, fresh)
+		m.growOutput(j, last, fresh)
 		m.batch.grown = append(m.batch.grown, j.Id)
 	}
 	return refusal
@@ -162,7 +166,7 @@ const (
 	MostOutputBytes    = 64 << 20
 )
 
-// piece of a stream. Neither it nor its data is ever changed.
+// piece is a part of a stream. Its bytes never change, but a last piece can grow; see appendToLast.
 type piece struct {
 	job     uint64
 	attempt int32
@@ -182,10 +186,13 @@ func (p piece) record() *logv1.ChunkRecord {
 	return &logv1.ChunkRecord{Job: p.job, Attempt: p.attempt, Offset: p.offset, Data: p.data}
 }
 
-// endOf a stream; 0: there is none yet.
-func (f *facts) endOf(job uint64, attempt int32) uint64 {
-	last, _ := f.streams.Get(piece{job: job, attempt: attempt})
-	return last.end()
+// lastPiece returns that of a job's newest attempt, which is empty if there is no stream yet.
+func (m *Machine) lastPiece(j *logv1.Job) piece {
+	empty := piece{job: j.Id, attempt: j.Attempt}
+	if last, known := m.streams.GetHint(empty, &m.streamHint); known {
+		return last
+	}
+	return empty
 }
 
 // maxOutput bytes of one job are kept.
@@ -197,10 +204,9 @@ func (m *Machine) maxOutput() int64 {
 }
 
 // appendOutput puts data at the end of a stream. The data is copied: it belongs to the command.
-func (m *Machine) appendOutput(job uint64, attempt int32, data []byte) {
-	last, known := m.streams.Get(piece{job: job, attempt: attempt})
-	if !known {
-		last = piece{job: job, attempt: attempt}
+func (m *Machine) appendOutput(last piece, data []byte) {
+	job := last.job
+	if last.end() == 0 && !contained(m.streams, last) {
 		m.makeStream(last)
 	}
 	most := m.maxOutput()
@@ -222,7 +228,7 @@ func (m *Machine) appendOutput(job uint64, attempt int32, data []byte) {
 		m.count(job, len(chunk.data), chunkOverhead)
 	}
 	if len(data) > 0 {
-		last.data = joined(last.data, data)
+		last.data = appendToLast(last.data, data)
 		m.setLast(last)
 	}
 	m.trimOutput(job, most)
@@ -234,9 +240,18 @@ func (m *Machine) trimOutput(job uint64, most int64) {
 	}
 }
 
-// joined makes a new slice: a shared one must not be appended to.
+// joined returns a new slice without spare capacity.
 func joined(a, b []byte) []byte {
 	return append(append(make([]byte, 0, len(a)+len(b)), a...), b...)
+}
+
+// appendToLast appends to the data of a last piece, in place if it can: snapshots and readers share only
+// the bytes that were there before. The spare capacity is small, because it stays with a finished job.
+func appendToLast(last, data []byte) []byte {
+	if size := len(last) + len(data); size > cap(last) {
+		last = append(slices.Grow([]byte(nil), min(size+len(last)/4, leastChunk)), last...)
+	}
+	return append(last, data...)
 }
 
 // count pieces that came (or went, below 0) in what is kept of the job and in the state.
@@ -246,7 +261,7 @@ func (m *Machine) count(job uint64, bytes, overhead int) {
 }
 
 func (m *Machine) setLast(last piece) {
-	old, _ := m.streams.Set(last)
+	old, _ := m.streams.SetHint(last, &m.streamHint)
 	m.count(last.job, len(last.data)-len(old.data), 0)
 }
 
@@ -339,10 +354,18 @@ func (m *Machine) deleteOutput(job uint64) (pieces int) {
 	return pieces
 }
 
-// rebuildOutput counts what a snapshot brought.
+// rebuildOutput counts what a snapshot brought. Another machine may append to the same last pieces,
+// so these lose their spare capacity.
 func (m *Machine) rebuildOutput() {
 	m.chunks.Scan(func(p piece) bool { m.count(p.job, len(p.data), chunkOverhead); return true })
-	m.streams.Scan(func(p piece) bool { m.count(p.job, len(p.data), streamOverhead); return true })
+	streams := newTree(streamLess)
+	m.streams.Scan(func(p piece) bool {
+		m.count(p.job, len(p.data), streamOverhead)
+		p.data = slices.Clip(p.data)
+		streams.Load(p)
+		return true
+	})
+	m.streams = streams
 }
 
 // OutputPiece is a part of the output of one attempt of a job, and how far the job is.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -34,9 +35,15 @@ type extrasHolder struct {
 	name string
 }
 
+// heldExtras is the sum of a holder's extras.
+type heldExtras struct {
+	extrasHolder
+	bytes int64
+}
+
 // extras are those of one job.
 type extras struct {
-	holders [3]extrasHolder
+	holders [3]*heldExtras
 	bytes   int64
 	// rank puts waiting jobs first, and then running ones with the most bytes, to a power of two.
 	rank int
@@ -54,50 +61,68 @@ func rankedExtrasLess(a, b rankedExtras) bool {
 
 // extrasIndex is derived. It has only the unfinished jobs that have extras.
 type extrasIndex struct {
-	jobs  map[uint64]extras
-	held  map[extrasHolder]int64
+	jobs  map[uint64]*extras
+	held  map[extrasHolder]*heldExtras
 	order *btree.BTreeG[rankedExtras]
 }
 
 func newExtrasIndex() *extrasIndex {
-	return &extrasIndex{map[uint64]extras{}, map[extrasHolder]int64{}, newTree(rankedExtrasLess)}
+	return &extrasIndex{map[uint64]*extras{}, map[extrasHolder]*heldExtras{}, newTree(rankedExtrasLess)}
 }
 
 const waitingRank = math.MinInt
 
-func (m *Machine) extrasOf(j *logv1.Job) extras {
-	bytes := m.kept[j.Id] + int64(max(len(j.Error)-MaxAttemptErrorBytes, 0))
-	if bytes == 0 || isFinal(j.State) {
-		return extras{}
+func (m *Machine) extrasBytes(j *logv1.Job) int64 {
+	if isFinal(j.State) {
+		return 0
 	}
-	e := extras{[...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}}, bytes, waitingRank}
-	if j.State == running {
-		e.rank = -bits.Len64(uint64(bytes))
-	}
-	return e
+	return m.kept[j.Id] + int64(max(len(j.Error)-MaxAttemptErrorBytes, 0))
 }
 
-// set replaces the extras of a job, and reports whether they grew.
-func (x *extrasIndex) set(job uint64, now extras) (grew bool) {
-	old := x.jobs[job]
-	if old == now {
-		return false
-	}
-	holders := now.holders
-	if x.jobs[job] = now; now.bytes == 0 {
-		holders = old.holders
-		delete(x.jobs, job)
-	}
-	for _, h := range holders {
-		tally(x.held, h, now.bytes-old.bytes)
-		if old.rank != now.rank && old.bytes > 0 {
-			x.order.Delete(rankedExtras{h, old.rank, job})
+// set replaces the size of a job's extras, and reports whether they grew.
+func (x *extrasIndex) set(j *logv1.Job, bytes int64) (grew bool) {
+	e := x.jobs[j.Id]
+	if e == nil {
+		if bytes == 0 {
+			return false
 		}
-		if old.rank != now.rank && now.bytes > 0 {
-			x.order.Set(rankedExtras{h, now.rank, job})
+		e = &extras{holders: [...]*heldExtras{x.holder(byUser, j.User), x.holder(byQueue, j.Queue), x.holder(byKey, keyName(j.By))}}
+		x.jobs[j.Id] = e
+	}
+	old := *e
+	e.bytes, e.rank = bytes, -bits.Len64(uint64(bytes))
+	if bytes == 0 {
+		delete(x.jobs, j.Id)
+	} else if j.State != running {
+		e.rank = waitingRank
+	}
+	for _, h := range e.holders {
+		if h.bytes += bytes - old.bytes; h.bytes == 0 {
+			delete(x.held, h.extrasHolder)
+		}
+		if old.rank != e.rank && old.bytes > 0 {
+			x.order.Delete(rankedExtras{h.extrasHolder, old.rank, j.Id})
+		}
+		if old.rank != e.rank && bytes > 0 {
+			x.order.Set(rankedExtras{h.extrasHolder, e.rank, j.Id})
 		}
 	}
-	return now.bytes > old.bytes
+	return bytes > old.bytes
+}
+
+func (x *extrasIndex) holder(of uint8, name string) *heldExtras {
+	key := extrasHolder{of, name}
+	if x.held[key] == nil {
+		x.held[key] = &heldExtras{extrasHolder: key}
+	}
+	return x.held[key]
+}
+
+func (x *extrasIndex) bytesOf(h extrasHolder) int64 {
+	if held := x.held[h]; held != nil {
+		return held.bytes
+	}
+	return 0
 }
 
 // indexExtras is called after a job's state, error or output has changed.
@@ -105,7 +130,7 @@ func (m *Machine) indexExtras(j *logv1.Job) {
 	if len(m.extras.jobs) == 0 && len(m.kept) == 0 && len(j.Error) <= MaxAttemptErrorBytes {
 		return
 	}
-	if m.extras.set(j.Id, m.extrasOf(j)) && m.batch.rules >= formatBounds {
+	if m.extras.set(j, m.extrasBytes(j)) && m.batch.rules >= formatBounds {
 		m.batch.extended = append(m.batch.extended, j.Id)
 	}
 }
@@ -116,7 +141,9 @@ func (m *Machine) extrasAllowed(h extrasHolder) int64 {
 	switch h.of {
 	case byUser:
 		_, quota = m.userQuota(h.name)
-		jobs = m.userLive[h.name].bytes
+		if quota > 0 {
+			jobs = m.userLive[h.name].bytes
+		}
 	case byQueue:
 		q := m.queueLive[h.name]
 		quota, jobs = q.rec.GetSettings().GetMaxBytes(), q.bytes
@@ -142,10 +169,10 @@ func (m *Machine) trimExtras() {
 	}
 }
 
-func (m *Machine) trimHolder(h extrasHolder) {
-	allowed := m.extrasAllowed(h)
-	for drops := 0; drops < maxExtrasDrops && m.extras.held[h] > allowed; drops++ {
-		m.dropExtras(m.extras.firstOf(h), m.extras.held[h]-allowed)
+func (m *Machine) trimHolder(h *heldExtras) {
+	allowed := m.extrasAllowed(h.extrasHolder)
+	for drops := 0; drops < maxExtrasDrops && h.bytes > allowed; drops++ {
+		m.dropExtras(m.extras.firstOf(h.extrasHolder), h.bytes-allowed)
 	}
 }
 
@@ -179,7 +206,11 @@ func (m *Machine) dropExtras(id uint64, over int64) {
 
 func (c *check) checkExtras() error {
 	have := c.m.extras
-	if !maps.Equal(c.extras.jobs, have.jobs) || !maps.Equal(c.extras.held, have.held) || c.extras.order.Len() != have.order.Len() {
+	sameHeld := func(a, b *heldExtras) bool { return *a == *b }
+	same := func(a, b *extras) bool {
+		return a.bytes == b.bytes && a.rank == b.rank && slices.EqualFunc(a.holders[:], b.holders[:], sameHeld)
+	}
+	if !maps.EqualFunc(c.extras.jobs, have.jobs, same) || !maps.EqualFunc(c.extras.held, have.held, sameHeld) || c.extras.order.Len() != have.order.Len() {
 		return fmt.Errorf("%d unfinished jobs have output or a long error, and %d are counted, or other amounts", len(c.extras.jobs), len(have.jobs))
 	}
 	return nil

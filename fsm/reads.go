@@ -214,8 +214,7 @@ func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
 			return true
 		}
 		live := m.live[id]
-		p, _ := m.pulses.Get(id)
-		v := WorkerView{Session: SessionID(id), Name: s.name, User: s.user, Kinds: s.scope.Kinds(), Draining: s.draining, Running: len(live.fences), HeardMs: p.heard,
+		v := WorkerView{Session: SessionID(id), Name: s.name, User: s.user, Kinds: s.scope.Kinds(), Draining: s.draining, Running: len(live.fences), HeardMs: live.pulse.heard,
 			Fences: slices.Clone(live.fences), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(), Prefix: s.scope.Prefix(),
 			MemoryBytes: s.memory, Resources: s.resourceViews(&live.workerUse), Backoffs: m.backoffViews(live),
 			Warm: s.keepsWarm(), Affinities: live.warmth.GetAffinities(), Resumable: s.resumable}

@@ -15,16 +15,6 @@ import (
 // mostOpen is how many numbers of a session may be unanswered.
 const mostOpen = 1024
 
-// answer is the stored answer to one number of a session. Its key lies in the tree itself, so that a search reads no other memory.
-type answer struct {
-	session, number uint64
-	*reply
-}
-
-func answerLess(a, b answer) bool {
-	return a.session < b.session || a.session == b.session && a.number < b.number
-}
-
 // answerBytes is what a stored answer holds alive.
 func answerBytes(res *logv1.Result) int64 {
 	n := int64(256)
@@ -93,20 +83,19 @@ func isOutdated(r *logv1.Refusal) bool {
 // repeated finds the stored answer of a number, or says why the call is refused; neither: it runs. The lowest number only rises, and the
 // answers below it go.
 func (m *Machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusal) {
-	if _, refusal := m.touch(r.GetSession()); refusal != nil {
+	live, refusal := m.hear(r.GetSession())
+	if refusal != nil {
 		return nil, refusal
 	}
-	p, _ := m.pulses.Get(r.GetSession())
-	if r.GetLowest() > p.lowest {
-		from := p.lowest
-		p.lowest = r.GetLowest()
-		m.pulses.Set(r.GetSession(), p)
-		m.dropBelow(r.GetSession(), from, p.lowest)
+	if r.GetLowest() > live.pulse.lowest {
+		m.ownPulse(live).lowest = r.GetLowest()
+		m.dropAnswers(live, r.GetLowest())
 	}
+	p := live.pulse
 	if r.GetNumber() < p.lowest {
 		return nil, refuse(logv1.Reason_REASON_TOO_OLD, "number", number(r.GetNumber()), "lowest", number(p.lowest))
 	}
-	if a, ok := m.answers.GetHint(answer{session: r.GetSession(), number: r.GetNumber()}, &m.hints.newAnswer); ok {
+	if a := p.answerTo(r.GetNumber()); a != nil {
 		if a.hash != *hash {
 			return nil, refuse(logv1.Reason_REASON_NUMBER_REUSED, "number", number(r.GetNumber()))
 		}
@@ -122,58 +111,19 @@ func number(n uint64) string { return strconv.FormatUint(n, 10) }
 
 // storeAnswer keeps the answer, unless the command ended its own session.
 func (m *Machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
-	if _, ok := m.sessions.Get(r.GetSession()); !ok {
+	live := m.live[r.GetSession()]
+	if live == nil {
 		return
 	}
 	res.hash, res.bytes = *hash, answerBytes(res.result)
-	m.answers.SetHint(answer{r.GetSession(), r.GetNumber(), res.short()}, &m.hints.newAnswer)
-	m.countAnswer(r.GetSession(), res.bytes)
+	m.ownPulse(live).store(answer{r.GetNumber(), res.short()})
+	m.countAnswer(live, res.bytes)
 }
 
 // Answered reports whether a call with this number would get a stored answer (or a refusal, if another call had it).
 func (m *Machine) Answered(s SessionID, number uint64) bool {
-	_, ok := m.answers.Get(answer{session: uint64(s), number: number})
-	return ok
-}
-
-// uncount a reply that is no longer stored.
-func (m *Machine) uncount(session uint64, r *reply) {
-	m.countAnswer(session, -r.bytes)
-	if r.open { // its claim part must not count it again
-		r.bytes = 0
-	}
-}
-
-// mostOneByOne is how many answers are looked for by their numbers, one after the other.
-const mostOneByOne = 8
-
-// dropBelow forgets the answers of a session when its lowest number rises: there are none below the one that it was before.
-func (m *Machine) dropBelow(session, from, lowest uint64) {
-	if lowest-from > mostOneByOne {
-		m.dropAnswers(session, lowest)
-		return
-	}
-	for number := from; number < lowest; number++ {
-		if a, ok := m.answers.DeleteHint(answer{session: session, number: number}, &m.hints.oldAnswer); ok {
-			m.uncount(session, a.reply)
-		}
-	}
-}
-
-// dropAnswers forgets the answers of a session to numbers below lowest.
-func (m *Machine) dropAnswers(session, lowest uint64) {
-	gone := make([]answer, 0, 64) // on the stack
-	m.answers.Ascend(answer{session: session}, func(a answer) bool {
-		if a.session != session || a.number >= lowest {
-			return false
-		}
-		gone = append(gone, a)
-		return true
-	})
-	for _, a := range gone {
-		m.answers.DeleteHint(a, &m.hints.oldAnswer)
-		m.uncount(session, a.reply)
-	}
+	p, ok := m.pulses.Get(uint64(s))
+	return ok && p.answerTo(number) != nil
 }
 
 // reply is the result of one command, with what is kept of it when it is stored as an answer. The machine allocates the parts of a frequent

@@ -25,10 +25,11 @@ func (m *Machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
 		return nil
 	}
 	r := c.GetRepeat()
-	if held := m.live[r.GetSession()].holding; held == nil || held[heldAnswerBytes] <= m.settings.GetMaxStateBytes()/keyAnswersShare {
+	live := m.live[r.GetSession()]
+	if held := live.holding; held == nil || held[heldAnswerBytes] <= m.settings.GetMaxStateBytes()/keyAnswersShare {
 		return nil
 	}
-	left := m.shedEndedClaims(r.GetSession())
+	left := m.shedEndedClaims(live)
 	// Workers are never refused, because a claim that waits for a job keeps them from acknowledging.
 	if left <= maxSessionAnswerBytes || isEarly(c) || c.GetClaim() != nil || r.GetNumber() <= r.GetLowest() {
 		return nil
@@ -38,21 +39,14 @@ func (m *Machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
 
 // shedEndedClaims removes the jobs of ended claims from a session's answers, and returns the size of
 // those that remain. No worker can use such a job, and a resent request still claims nothing.
-func (m *Machine) shedEndedClaims(session uint64) (left int64) {
-	var ended []answer
-	m.answers.Ascend(answer{session: session}, func(a answer) bool {
-		if a.session != session {
-			return false
-		}
+func (m *Machine) shedEndedClaims(live *sessionLive) (left int64) {
+	answers := m.ownPulse(live).answers
+	for i, a := range answers {
 		claim := cmp.Or(a.result.GetFinish().GetNext(), a.result.GetClaim())
-		if claim.GetJob() != nil && !has(m.claims, claim.GetFence()) {
-			ended = append(ended, a)
-		} else {
+		if claim.GetJob() == nil || has(m.claims, claim.GetFence()) {
 			left += a.bytes
+			continue
 		}
-		return true
-	})
-	for _, a := range ended {
 		res := &logv1.Result{Index: a.result.GetIndex(), Place: a.result.GetPlace()}
 		if f := a.result.GetFinish(); f != nil {
 			res.Value = &logv1.Result_Finish{Finish: &logv1.FinishResult{Refusal: f.GetRefusal(), State: f.GetState(), Cancelled: f.GetCancelled(),
@@ -61,8 +55,8 @@ func (m *Machine) shedEndedClaims(session uint64) (left int64) {
 			res.Refusal = refuse(logv1.Reason_REASON_TOO_OLD, "number", number(a.number))
 		}
 		small := &reply{result: res, hash: a.hash, bytes: answerBytes(res)}
-		m.answers.Set(answer{session, a.number, small})
-		m.countAnswer(session, small.bytes-a.bytes)
+		answers[i].reply = small
+		m.countAnswer(live, small.bytes-a.bytes)
 	}
 	return left
 }

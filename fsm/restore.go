@@ -112,7 +112,7 @@ func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 			return err
 		}
 		m.sessions.Load(s.id, s)
-		m.pulses.Load(s.id, pulse{heard: r.GetHeardMs(), lowest: r.GetLowest()})
+		m.pulses.Load(s.id, &pulse{heard: r.GetHeardMs(), lowest: r.GetLowest()})
 		return err
 	}
 	return m.loadMore(k, body)
@@ -131,7 +131,7 @@ func (m *Machine) loadMore(k kind, body []byte) error {
 			return fmt.Errorf("a stored response cannot be read")
 		}
 		r := &reply{result: a.GetResult(), hash: digest(a.GetHash()), bytes: answerBytes(a.GetResult())}
-		m.answers.Load(answer{a.GetSession(), a.GetNumber(), r.short()})
+		m.loadAnswer(a.GetSession(), answer{a.GetNumber(), r.short()})
 		return nil
 	case kindKey:
 		r, err := decode(body, &logv1.KeyRecord{})
@@ -192,7 +192,9 @@ func (m *Machine) rebuild() error {
 	if err := m.rebuildClaims(); err != nil {
 		return err
 	}
-	m.answers.Scan(func(a answer) bool { m.bytes += a.bytes; return true })
+	for _, a := range m.answers {
+		m.bytes += a.bytes
+	}
 	m.keys.Scan(func(id string, k *logv1.KeyRecord) bool {
 		m.keyEnds.Set(nameStamp{later(k.GetMadeMs(), keyLife), id})
 		m.bytes += keyBytes(id)
@@ -310,7 +312,7 @@ func (m *Machine) rebuildClaims() (err error) {
 		m.enlistClaim(fence, c, rec.Job)
 		return true
 	})
-	m.sessions.Scan(func(id uint64, _ *session) bool { m.indexSession(id); return true })
+	m.sessions.Scan(func(id uint64, _ *session) bool { m.indexSession(m.live[id]); return true })
 	return err
 }
 

@@ -41,8 +41,10 @@ func serverLess(a, b server) bool {
 
 // silentMs returns how long ago the log last heard from a live worker.
 func (f *facts) silentMs(session uint64) int64 {
-	p, _ := f.pulses.Get(session)
-	return f.lease - p.heard
+	if p, ok := f.pulses.Get(session); ok {
+		return f.lease - p.heard
+	}
+	return f.lease
 }
 
 // isUnresponsive reports whether a live worker has missed its heartbeat. Time changes the result only

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"slices"
+	"sort"
 	"strconv"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -25,23 +26,21 @@ type session struct {
 	resumable       bool   // it gets jobs that have checkpoints
 }
 
-// pulse is what changes with nearly every call.
-type pulse struct {
-	heard  int64  // lease clock of the last sign of life
-	lowest uint64 // lowest number still unanswered; it only rises
-}
-
-// sessionLive is derived from the claims of a live session.
+// sessionLive is derived from a live session and its claims.
 type sessionLive struct {
+	session    *session // as in sessions
+	pulse      *pulse   // as in pulses
+	ownedUntil uint64   // the first snapshot that shares the pulse, counted from 1
+
 	fences []uint64 // rising
 	workerUse
-	leases   map[int64]int // how many claims have this lease
-	end      int64         // its entry in sessionEnds
-	capacity *capacity     // of the session
-	hold     *hold         // nil: none
-	tracks   []*track      // by queue and kind
-	suspect  bool          // one of them has a pause
-	holding  *holding      // of its API key; nil: none
+	leases   []int64   // the lengths of those of its claims, sorted
+	end      int64     // its entry in sessionEnds
+	capacity *capacity // of the session
+	hold     *hold     // nil: none
+	tracks   []*track  // by queue and kind
+	suspect  bool      // one of them has a pause
+	holding  *holding  // of its API key; nil: none
 	warmth   *warmth
 }
 
@@ -56,38 +55,59 @@ type clientKey struct {
 	nonce uint64
 }
 
-// touch finds a live session and notes the sign of life, or says why there is none.
+// touch is hear for a caller that needs only the session.
 func (m *Machine) touch(id uint64) (*session, *logv1.Refusal) {
-	s, ok := m.sessions.Get(id)
-	if !ok {
+	live, refusal := m.hear(id)
+	if refusal != nil {
+		return nil, refusal
+	}
+	return live.session, nil
+}
+
+// hear finds a live session and notes the sign of life, or says why there is none.
+func (m *Machine) hear(id uint64) (*sessionLive, *logv1.Refusal) {
+	live := m.live[id]
+	if live == nil {
 		if old, known := m.ended.Get(id); known && old.replaced {
 			return nil, refuse(logv1.Reason_REASON_SESSION_REPLACED)
 		}
 		return nil, refuse(logv1.Reason_REASON_SESSION_ENDED)
 	}
-	if p, _ := m.pulses.Get(id); p.heard != m.lease {
-		p.heard = m.lease
-		m.pulses.Set(id, p)
-		m.indexSession(id)
+	if live.pulse.heard != m.lease {
+		m.ownPulse(live).heard = m.lease
+		m.indexSession(live)
 	}
-	return s, nil
+	return live, nil
+}
+
+// replaceSession stores a changed copy of a live session.
+func (m *Machine) replaceSession(changed *session) {
+	m.sessions.Set(changed.id, changed)
+	m.live[changed.id].session = changed
 }
 
 // indexSession sets when the session ends: three times the longest lease of the cluster and of its claims after its last sign of life.
-func (m *Machine) indexSession(id uint64) {
-	live := m.live[id]
+func (m *Machine) indexSession(live *sessionLive) {
 	longest := m.settings.GetLimits().GetLeaseMs()
-	for lease := range live.leases {
-		longest = max(longest, lease)
+	if n := len(live.leases); n > 0 {
+		longest = max(longest, live.leases[n-1])
 	}
-	p, _ := m.pulses.Get(id)
-	end := later(p.heard, 3*longest)
+	end := later(live.pulse.heard, 3*longest)
 	if end == live.end {
 		return
 	}
-	m.sessionEnds.Set(stamp{end, id})
-	m.sessionEnds.Delete(stamp{live.end, id})
+	m.sessionEnds.Delete(stamp{live.end, live.session.id})
+	m.sessionEnds.Set(stamp{end, live.session.id})
 	live.end = end
+}
+
+// leasesUpTo counts the claims whose lease is at most this long.
+func (live *sessionLive) leasesUpTo(lease int64) int {
+	n := len(live.leases)
+	if n == 0 || live.leases[n-1] <= lease {
+		return n
+	}
+	return sort.Search(n, func(i int) bool { return live.leases[i] > lease })
 }
 
 func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
@@ -201,7 +221,7 @@ func (m *Machine) open(s *session, res *logv1.Result) {
 	m.lastSession++
 	s.id, s.by = m.lastSession, m.batch.by
 	m.sessions.Set(s.id, s)
-	m.pulses.Set(s.id, pulse{heard: m.lease})
+	m.pulses.Set(s.id, &pulse{heard: m.lease})
 	m.enlist(s)
 	m.ledger.countSession(s, 1)
 	m.linkHolding(s, m.live[s.id])
@@ -213,11 +233,12 @@ func (m *Machine) open(s *session, res *logv1.Result) {
 
 // enlist builds the derived parts of a live session.
 func (m *Machine) enlist(s *session) {
-	m.live[s.id] = &sessionLive{workerUse: *idleWorker.clone(s), capacity: &s.capacity, leases: map[int64]int{}, end: -1}
+	p, _ := m.pulses.Get(s.id)
+	m.live[s.id] = &sessionLive{session: s, pulse: p, workerUse: *idleWorker.clone(s), capacity: &s.capacity, end: -1}
 	if s.isShared() {
 		m.sharing++
 	}
-	m.indexSession(s.id)
+	m.indexSession(m.live[s.id])
 	m.ownSession(s)
 	if s.worker {
 		m.byName[s.name] = s.id
@@ -230,7 +251,7 @@ func (m *Machine) enlist(s *session) {
 
 // close ends a session; its claims live until their own end. Stored answers go.
 func (m *Machine) close(s *session, replaced bool) {
-	m.dropAnswers(s.id, ^uint64(0))
+	m.dropPulse(m.live[s.id])
 	m.sessionEnds.Delete(stamp{m.live[s.id].end, s.id})
 	if s.worker {
 		m.covers(s, -1)
@@ -250,7 +271,6 @@ func (m *Machine) close(s *session, replaced bool) {
 	m.disownSession(s)
 	delete(m.live, s.id)
 	m.sessions.Delete(s.id)
-	m.pulses.Delete(s.id)
 	stone := *s
 	stone.ended, stone.replaced, stone.lanes, stone.scope, stone.capacity = true, replaced, nil, nil, capacity{}
 	m.bury(&stone)
@@ -331,7 +351,7 @@ func (m *Machine) drain(d *logv1.Drain, res *logv1.Result) {
 		m.covers(s, -1)
 		changed := *s
 		changed.draining = !d.GetUndo()
-		m.sessions.Set(id, &changed)
+		m.replaceSession(&changed)
 		m.covers(&changed, 1)
 		m.batch.out.Rescan = true
 		m.event(Event{Kind: WorkerDraining, Session: SessionID(id), Worker: s.name})

@@ -66,7 +66,7 @@ func (m *Machine) applySettings() {
 		}
 	}
 	m.sessions.Scan(func(id uint64, _ *session) bool {
-		m.indexSession(id)
+		m.indexSession(m.live[id])
 		return true
 	})
 }

@@ -26,9 +26,10 @@ type Snapshot struct {
 // Snapshot copies every tree in O(1). It must not run at the same time as Apply or as another Snapshot.
 func (m *Machine) Snapshot() *Snapshot {
 	f := m.facts
+	m.snapshots++
 	f.queues, f.jobs, f.claims = m.queues.Copy(), m.jobs.Copy(), m.claims.Copy()
 	f.sessions, f.pulses, f.ended = m.sessions.Copy(), m.pulses.Copy(), m.ended.Copy()
-	f.answers, f.keys, f.turns, f.users, f.nodes = m.answers.Copy(), m.keys.Copy(), m.turns.Copy(), m.users.Copy(), m.nodes.Copy()
+	f.keys, f.turns, f.users, f.nodes = m.keys.Copy(), m.turns.Copy(), m.users.Copy(), m.nodes.Copy()
 	f.decisions, f.chunks, f.streams = m.decisions.Copy(), m.chunks.Copy(), m.streams.Copy()
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
 	f.apiKeys, f.revoked, f.audit = m.apiKeys.Copy(), m.revoked.Copy(), m.audit.Copy()
@@ -83,13 +84,13 @@ func (s *Snapshot) write(e *encoder) {
 		p, _ := s.pulses.Get(id)
 		return e.frame(kindSession, one.record(p))
 	})
-	s.ended.Scan(func(_ uint64, one *session) bool { return e.frame(kindEnded, one.record(pulse{})) })
+	s.ended.Scan(func(_ uint64, one *session) bool { return e.frame(kindEnded, one.record(&pulse{})) })
 	s.claims.Scan(func(fence uint64, c claim) bool {
 		return e.frame(kindClaim, &logv1.ClaimRecord{Fence: fence, Job: c.job, Session: c.session, Lane: c.lane, LeaseMs: c.lease, EndsMs: c.ends,
 			RunEndsMs: c.runEnds, Charges: c.charges})
 	})
-	s.answers.Scan(func(a answer) bool {
-		return e.frame(kindAnswer, &logv1.AnswerRecord{Session: a.session, Number: a.number, Hash: a.hash[:], Result: a.whole().result})
+	s.answers(func(session uint64, a answer) bool {
+		return e.frame(kindAnswer, &logv1.AnswerRecord{Session: session, Number: a.number, Hash: a.hash[:], Result: a.whole().result})
 	})
 	s.keys.Scan(func(_ string, k *logv1.KeyRecord) bool { return e.frame(kindKey, k) })
 	s.turns.Scan(func(t turn) bool {
@@ -127,7 +128,7 @@ func headerRules(rules uint32) uint32 {
 	return rules
 }
 
-func (s *session) record(p pulse) proto.Message {
+func (s *session) record(p *pulse) proto.Message {
 	return &logv1.SessionRecord{Id: s.id, Name: s.name, Nonce: s.nonce, Worker: s.worker, User: s.user, Lanes: s.lanes, Draining: s.draining,
 		Ended: s.ended, Replaced: s.replaced, HeardMs: p.heard, Lowest: p.lowest, Kinds: s.scope.Kinds(), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(),
 		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix(), Warm: s.warm, Resumable: s.resumable}

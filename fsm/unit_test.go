@@ -178,6 +178,37 @@ func enqueueFor(user string, repeat *logv1.Repeat) *logv1.Command {
 	return &logv1.Command{Repeat: repeat, Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{job}}}}
 }
 
+func storedAnswers(m *Machine) (n int) {
+	for range m.answers {
+		n++
+	}
+	return n
+}
+
+// TestAnswerToHighestNumber: released versions keep this one answer after its session has ended, and
+// the snapshots of all versions must be equal.
+func TestAnswerToHighestNumber(t *testing.T) {
+	m := New()
+	apply := applied(m)
+	apply(&logv1.Command{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{}}})
+	const highest = ^uint64(0)
+	for _, number := range []uint64{highest, highest - 1} {
+		apply(enqueueFor("user", &logv1.Repeat{Session: 1, Number: number, Lowest: highest - 1}))
+	}
+	apply(&logv1.Command{Op: &logv1.Command_Deregister{Deregister: &logv1.Deregister{Session: 1}}})
+	var file bytes.Buffer
+	if _, err := m.Snapshot().WriteTo(&file); err != nil {
+		t.Fatal(err)
+	}
+	restored, err := Restore(&file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !restored.Answered(1, highest) || restored.Answered(1, highest-1) || restored.bytes != m.bytes {
+		t.Error("the snapshot should have only the answer to the highest number")
+	}
+}
+
 // TestReopenChangesNothing: the machine that another one is made from has the same records after it, counts them as before, and goes on.
 func TestReopenChangesNothing(t *testing.T) {
 	m := New()
@@ -187,8 +218,8 @@ func TestReopenChangesNothing(t *testing.T) {
 	for n := range uint64(4) {
 		apply(enqueueFor("user", &logv1.Repeat{Session: session, Number: n}))
 	}
-	if m.answers.Len() != 4 {
-		t.Fatalf("%d answers are stored", m.answers.Len())
+	if storedAnswers(m) != 4 {
+		t.Fatalf("%d answers are stored", storedAnswers(m))
 	}
 	texts := func() (list []*byte) {
 		m.jobs.Scan(false, false, func(_ uint64, r *jobRec) bool {
@@ -202,8 +233,8 @@ func TestReopenChangesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n.answers.Len() != 0 {
-		t.Errorf("%d answers are left", n.answers.Len())
+	if storedAnswers(n) != 0 {
+		t.Errorf("%d answers are left", storedAnswers(n))
 	}
 	for i, text := range texts() {
 		if text != before[i] {
@@ -211,8 +242,8 @@ func TestReopenChangesNothing(t *testing.T) {
 		}
 	}
 	apply(enqueueFor("user", &logv1.Repeat{Session: session, Number: 4, Lowest: 4})) // it drops the answers below
-	if err := m.CheckInvariants(); err != nil || m.answers.Len() != 1 {
-		t.Errorf("%d answers: %v", m.answers.Len(), err)
+	if err := m.CheckInvariants(); err != nil || storedAnswers(m) != 1 {
+		t.Errorf("%d answers: %v", storedAnswers(m), err)
 	}
 }
 
@@ -412,7 +443,7 @@ func TestStoredEnqueue(t *testing.T) {
 			if got := enqueue(number); !proto.Equal(got, first[number]) {
 				t.Errorf("%s, call %d: got %v, want %v", who, number, got, first[number])
 			}
-			stored, _ := m.answers.Get(answer{session: session, number: uint64(number)})
+			stored := m.live[session].pulse.answerTo(uint64(number))
 			if kept, want := len(stored.result.GetEnqueue().GetOutcomes()), map[int]int{1: 1, 2: 1, 3: 3}[number]; kept != want {
 				t.Errorf("%s, call %d: %d outcomes are stored, want %d", who, number, kept, want)
 			}
