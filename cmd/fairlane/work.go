@@ -40,6 +40,7 @@ type workFlags struct {
 	maxIdle         time.Duration
 	formerGone      bool
 	stream          bool
+	outputInterval  time.Duration
 	passKey         bool
 }
 
@@ -95,6 +96,7 @@ command that runs as the same operating system user can still read that user's f
 key file, so run untrusted commands as a different user.`,
 		Example: `  fairlane work --kind hello -- sh -c 'cat; sleep 1'
   fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh
+  fairlane work --stream --output-interval 0 -- ./convert.sh   # send every token immediately
   fairlane work --exit-when-idle 0 -- ./convert.sh   # run until no job is ready
   fairlane work --memory 24GiB --resource gpu=2 --lanes "fast:1@2GiB..4GiB images:4" -- ./convert.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runWork(cmd, a, f, args) },
@@ -113,6 +115,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
+	flags.DurationVar(&f.outputInterval, "output-interval", 250*time.Millisecond, "with --stream: how long output can stay buffered, from 0 to 1m; 0 sends it as soon as the command writes it")
 	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment, and let the command enqueue children with it; do not use this with untrusted commands")
 	return cmd
 }
@@ -172,6 +175,9 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if f.warm < 1 || f.warm > fsm.MaxWarm {
 		return usagef("--warm %d: expected 1 to %d", f.warm, fsm.MaxWarm)
 	}
+	if (fairlane.JobMeta{}).SetOutputInterval(f.outputInterval) != nil {
+		return usagef("--output-interval %v: expected 0 to 1m", f.outputInterval)
+	}
 	kinds, err := workKinds(cmd, f.kinds)
 	if err != nil {
 		return err
@@ -222,6 +228,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		command := command
 		if f.stream {
 			command.Stdout = job.Output()
+			_ = job.SetOutputInterval(f.outputInterval) // checked above
 		}
 		return judge.run(ctx, command, jobEnv(environment, job), job)
 	}

@@ -346,3 +346,38 @@ func TestWorkTakesOnlyItsKinds(t *testing.T) {
 		t.Errorf("the worker logged:\n%s", log)
 	}
 }
+
+// TestWorkOutputInterval: text without punctuation is sent with the interval 0, and outlasts the
+// default with a long one.
+func TestWorkOutputInterval(t *testing.T) {
+	t.Parallel()
+	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
+	fl := func(args ...string) string {
+		t.Helper()
+		out, _ := expect(t, 0, append([]string{"-e", api}, args...)...)
+		return strings.TrimSpace(out)
+	}
+	for interval, want := range map[string]string{"-1ms": "cannot be negative", "61s": "expected 0 to 1m"} {
+		if _, errs := expect(t, exitUsage, "work", "-e", api, "--stream", "--output-interval", interval, "--", "cat"); !strings.Contains(errs, want) {
+			t.Errorf("--output-interval %s: %s", interval, errs)
+		}
+	}
+	const script = `printf token; sleep 0.5; touch "$0/written"; until [ -e "$0/end" ]; do sleep 0.05; done`
+	for interval, early := range map[string]string{"0": "token", "1m": ""} {
+		dir, kind := t.TempDir(), "after"+interval
+		worker := start(t, "work", "-e", api, "--kind", kind, "--stream", "--output-interval", interval, "--", "sh", "-c", script, dir)
+		id := fl("enqueue", kind)
+		eventually(t, "the command has written", func() bool {
+			_, err := os.Stat(filepath.Join(dir, "written"))
+			return err == nil
+		})
+		eventually(t, fmt.Sprintf("the output is %q with the interval %s", early, interval), func() bool { return fl("job", "logs", id) == early })
+		if err := os.WriteFile(filepath.Join(dir, "end"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if all := fl("job", "logs", "-f", id); all != "token" {
+			t.Errorf("with the interval %s, the whole output is %q", interval, all)
+		}
+		worker.stop(t, syscall.SIGTERM)
+	}
+}

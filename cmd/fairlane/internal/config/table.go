@@ -67,6 +67,7 @@ var WorkSettings = []Setting{
 	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after", Reason: "The command can clean up, but cannot hold its slot for long."},
 	{Flag: "exit-when-idle", Env: "FAIRLANE_EXIT_WHEN_IDLE", Key: "worker.exit_when_idle", Reason: "A worker should exit only if something starts another one when jobs arrive."},
 	{Flag: "stream", Env: "FAIRLANE_STREAM", Key: "worker.stream", Type: boolean, Reason: "Streamed output is replicated through the log, which adds writes."},
+	{Flag: "output-interval", Env: "FAIRLANE_OUTPUT_INTERVAL", Key: "worker.output_interval", Reason: "It matches the SDKs, and text appears promptly without a write to the log for every token."},
 	{Flag: "pass-api-key", Env: "FAIRLANE_PASS_API_KEY", Key: "worker.pass_api_key", Type: boolean, Reason: "The command may run untrusted code."},
 }
 
