@@ -140,8 +140,16 @@ class PipeSink:
             raise self.reason
         self.send("write", data)
 
+    def set_interval(self, seconds: float) -> None:
+        """Set the output interval of later writes."""
+        self.send("interval", seconds)
+
+    def crowded(self) -> bool:
+        """Return False, because the pipe itself blocks a handler that writes too much."""
+        return False
+
     def room(self) -> None:
-        """Return immediately, because the pipe itself blocks a handler that writes too much."""
+        """Return immediately."""
 
     def progress(self, fraction: float, message: str) -> None:
         """Report progress."""

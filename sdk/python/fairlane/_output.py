@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import base64
 import copy
+import heapq
 import math
 import re
 import threading
+from collections import OrderedDict
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ._claim_checkpoints import ClaimCheckpoints
@@ -20,7 +23,8 @@ from ._run import Cancelled, ClaimLost, Stopped, TimedOut
 if TYPE_CHECKING:
     from ._session import Session
 
-# Text is sent when it holds one of these, or more than so many bytes, or is so old.
+# Buffered text is sent when it contains a mark or exceeds FLUSH_BYTES, or after the output interval.
+# That is FLUSH_AFTER, unless the handler sets another.
 MARKS = re.compile(rb"[\n.?!,]")
 FLUSH_BYTES = 100
 FLUSH_AFTER = 0.25
@@ -32,7 +36,6 @@ MIN_APPEND = 256  # bytes in one call, when a proxy rejects larger ones
 PART = 100  # bytes that a part takes without its data and report
 PATIENCE = 60.0  # seconds for which rejected output is sent again
 PARTS = 1024  # in one call
-GAP = 0.01  # seconds between two calls
 PROGRESS_GAP = 0.25  # seconds between two reports of one run
 MESSAGE = 1 << 10  # bytes of a report's words
 _RETURNED = RuntimeError("the job's output is closed because the handler has returned")
@@ -43,10 +46,20 @@ def cut(text: str, most: int) -> str:
     return text.encode("utf-8", "replace")[:most].decode("utf-8", "ignore")
 
 
+@dataclass(order=True, slots=True)
+class _Timer:
+    """An entry in the sender's heap. A cancelled timer stays there until it expires, without its output."""
+
+    at: float
+    output: Output | None = field(compare=False)
+
+
 class Output:
     """What one run has written and the cluster has not acknowledged: the ``Sink`` of its Run. The sender's lock guards it."""
 
     _checkpoints: ClaimCheckpoints | None = None
+    _timer: _Timer | None = None
+    _interval = FLUSH_AFTER
 
     def __init__(self, sender: Sender, claim: Claim) -> None:
         self._sender = sender
@@ -80,21 +93,35 @@ class Output:
                     self._check()
                     if not wait or len(self.kept) + len(part) <= UNACKNOWLEDGED:
                         break
-                    self.ready = len(self.kept)
-                    changed.notify_all()
+                    self._flush()
                     changed.wait(1)  # a stop is no change of the output
-                if len(self.kept) == self.ready:
-                    self.due = clock() + FLUSH_AFTER
+                first = len(self.kept) == self.ready
                 self.kept += part
-                if MARKS.search(part) or len(self.kept) - self.ready > FLUSH_BYTES:
-                    self.ready = len(self.kept)
-                self._sender.dirty[self] = None
-                changed.notify_all()
+                if not self._interval or MARKS.search(part) or len(self.kept) - self.ready > FLUSH_BYTES:
+                    self._flush()
+                    continue
+                now = clock()
+                if first or now + self._interval < self.due:
+                    self.due = now + self._interval
+                    self.schedule(now)
+
+    def set_interval(self, seconds: float) -> None:
+        """Set the output interval of later writes."""
+        self._interval = seconds
+
+    def _flush(self) -> None:
+        self.ready = len(self.kept)
+        if self.ready:
+            self._sender.enqueue(self)
+
+    def crowded(self) -> bool:
+        """Return whether ``room`` would wait."""
+        return len(self.kept) > UNACKNOWLEDGED // 2
 
     def room(self) -> None:
         """Wait until half of the room is free."""
         with self._sender.changed:
-            while len(self.kept) > UNACKNOWLEDGED // 2:
+            while self.crowded():
                 self._check()
                 self._sender.changed.wait(1)
 
@@ -105,8 +132,7 @@ class Output:
         with self._sender.changed:
             if not self.closed and not self.claim.why:
                 self.report = {"fraction": fraction, "message": cut(message.replace("\0", ""), MESSAGE)}
-                self._sender.dirty[self] = None
-                self._sender.changed.notify_all()
+                self.schedule(clock())
 
     def set_cost(self, cost: int) -> None:
         """Keep the actual cost for the outcome."""
@@ -148,9 +174,7 @@ class Output:
                 return None
         with self._sender.changed:
             while len(self.kept) > most and not self._unwanted() and not self._sender.over:
-                self.ready = len(self.kept)
-                self._sender.dirty[self] = None
-                self._sender.changed.notify_all()
+                self._flush()
                 self._sender.changed.wait(1)
             rest = {"offset": str(self.base), "data": from_bytes(self.kept)} if self.kept and len(self.kept) <= most else None
             self.close()
@@ -165,7 +189,28 @@ class Output:
             self.kept.clear()
             self.ready = 0
             self.report = None
-            self._sender.dirty.pop(self, None)
+            self._sender.queue.pop(self, None)
+            self._cancel_timer()
+
+    def schedule(self, now: float) -> None:
+        """Queue the output if text or a report is due, or else set its timer. The sender calls this again after each part."""
+        wait = self.wait(now)
+        if wait == 0:
+            self._sender.enqueue(self)
+        elif now + wait < (self._timer.at if self._timer else math.inf):
+            self._cancel_timer()
+            self._timer = _Timer(now + wait, self)
+            self._sender.add_timer(self._timer)
+
+    def expire(self, now: float) -> None:
+        """Act on the timer. The text for which it was set may have been sent already."""
+        self._timer = None
+        self.schedule(now)
+
+    def _cancel_timer(self) -> None:
+        if self._timer:
+            self._timer.output = None
+            self._timer = None
 
     def wait(self, now: float) -> float:
         """Seconds until something is to be sent; infinite: nothing waits."""
@@ -203,12 +248,17 @@ class Output:
 
 
 class Sender:
-    """Carries the output of all runs of a session, one call at a time. Each part says where it begins, so it may be sent again."""
+    """Sends the output of all runs of a session, and batches it by load.
+
+    When no call is in flight it sends immediately, and whatever becomes ready during a call shares the next one. Each part
+    has its offset, so a call is safe to retry.
+    """
 
     def __init__(self, session: Session) -> None:
         self.session = session
         self.changed = threading.Condition(threading.RLock())
-        self.dirty: dict[Output, None] = {}
+        self.queue: OrderedDict[Output, None] = OrderedDict()  # the outputs that have something ready, oldest first
+        self._timers: list[_Timer] = []  # a heap
         self.over = False
         self._max_bytes = APPEND
         self._rejected_since = 0.0
@@ -217,6 +267,18 @@ class Sender:
         """Send nothing more."""
         with self.changed:
             self.over = True
+            self.changed.notify_all()
+
+    def enqueue(self, output: Output) -> None:
+        """Include an output in the next call. The caller holds the lock."""
+        if not self.queue:
+            self.changed.notify_all()
+        self.queue[output] = None
+
+    def add_timer(self, timer: _Timer) -> None:
+        """Start a timer. The caller holds the lock."""
+        heapq.heappush(self._timers, timer)
+        if self._timers[0] is timer:
             self.changed.notify_all()
 
     def flush(self, claim: Claim, rest: dict[str, Any]) -> None:
@@ -232,9 +294,13 @@ class Sender:
             flights = self._gather()
             if flights is None:
                 return
-            if self._deliver(flights):
+            accepted = self._deliver(flights)
+            with self.changed:
+                now = clock()
+                for output, _ in flights:
+                    output.schedule(now)
+            if accepted:
                 pause = 0.0
-                self.session.scope_sleep(GAP)
             else:
                 pause = min(max(2 * pause, 0.25), 5.0)
                 self.session.scope_sleep(pause)
@@ -243,26 +309,22 @@ class Sender:
         """Wait until there is something to send. None: the session has ended."""
         with self.changed:
             while not self.over:
-                now, soonest, room = clock(), math.inf, self._max_bytes
+                now, room = clock(), self._max_bytes
+                while self._timers and self._timers[0].at <= now:
+                    if expired := heapq.heappop(self._timers).output:
+                        expired.expire(now)
                 flights: list[tuple[Output, dict[str, Any]]] = []
-                for output in list(self.dirty):
-                    wait = output.wait(now)
-                    if wait > 0:
-                        soonest = min(soonest, wait)
-                        if wait == math.inf:
-                            del self.dirty[output]
+                while self.queue and len(flights) < PARTS and room > 0:
+                    output, _ = self.queue.popitem(last=False)
+                    if output.wait(now) > 0:  # the previous call took what was ready
+                        output.schedule(now)
                         continue
-                    if len(flights) == PARTS or room <= 0:
-                        break
                     part = output.part(room, now)
                     flights.append((output, part))
                     room -= _size(part)
-                    # To the end of the line, so that a long output holds up no other.
-                    del self.dirty[output]
-                    self.dirty[output] = None
                 if flights:
                     return flights
-                self.changed.wait(None if soonest == math.inf else soonest)
+                self.changed.wait(self._timers[0].at - now if self._timers else None)
         return None
 
     def _deliver(self, flights: list[tuple[Output, dict[str, Any]]]) -> bool:

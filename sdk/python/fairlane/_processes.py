@@ -334,6 +334,8 @@ class Pool:
                     claim.output.progress(*rest)
                 elif word == "warn":
                     self._warn(*rest)
+                elif word == "interval":
+                    claim.output.set_interval(*rest)
                 elif word == "cost":
                     claim.output.set_cost(*rest)
                 elif word == "checkpoints":

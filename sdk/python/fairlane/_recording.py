@@ -31,6 +31,12 @@ class Recorder:
             raise self.stop
         self.output += data
 
+    def set_interval(self, seconds: float) -> None:
+        pass
+
+    def crowded(self) -> bool:
+        return False
+
     def room(self) -> None:
         pass
 

@@ -139,6 +139,8 @@ class Sink(Protocol):
     """Where a run's output goes, and what tells that it is over."""
 
     def write(self, data: bytes, wait: bool) -> None: ...
+    def set_interval(self, seconds: float) -> None: ...
+    def crowded(self) -> bool: ...
     def room(self) -> None: ...
     def progress(self, fraction: float, message: str) -> None: ...
     def why(self, within: float) -> type[Stopped] | None: ...
@@ -271,9 +273,23 @@ class Run(Resumable):
         """
         self._sink.write(text.encode() if isinstance(text, str) else bytes(text), not _on_loop())
 
+    def set_output_interval(self, interval: Duration) -> None:
+        """Set how long the text of this attempt's later writes can stay buffered: a timedelta or seconds, from 0 to 60.
+
+        The default is 0.25, and 0 sends every write immediately. Punctuation and long text are still sent early. No
+        interval makes a write wait for the cluster.
+        """
+        seconds = duration(interval, "the output interval").total_seconds()
+        if not 0 <= seconds <= 60:
+            raise InvalidArgument(f"the output interval is {interval!r}; set_output_interval expects 0 to 60 seconds, such as 0.05")
+        self._sink.set_interval(seconds)
+
     async def drain(self) -> None:
         """Wait until the cluster has acknowledged enough output for more to be written."""
-        await asyncio.get_running_loop().run_in_executor(None, self._sink.room)
+        if self._sink.crowded():
+            await asyncio.get_running_loop().run_in_executor(None, self._sink.room)
+        else:
+            await asyncio.sleep(0)  # a loop that only writes and drains must let other tasks run
 
     def progress(self, fraction: float, message: str = "") -> None:
         """Report progress from 0 to 1. This never blocks, and each report replaces the previous one."""

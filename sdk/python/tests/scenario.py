@@ -68,6 +68,8 @@ def step(run: Run, word: str, rest: list[Any]) -> None:
         library.usleep(int(rest[0]) * 1000)
     elif word == "write":
         run.write(rest[0])
+    elif word == "output_interval":
+        run.set_output_interval(ms(rest[0]))
     elif word == "progress":
         run.progress(*rest)
     elif word in ("fail", "fail_once"):
