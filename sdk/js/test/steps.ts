@@ -66,6 +66,7 @@ export async function steps(args: { do: Step[] }, run: ResumableRun): Promise<un
       else if (word === "until_stopped") await pause(run.signal, 2 ** 31 - 1);
       else if (word === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
       else if (word === "write") await run.write(rest[0] as string);
+      else if (word === "output_interval") run.setOutputInterval(ms);
       else if (word === "progress") run.progress(ms, rest[1] as string);
       else if (word === "fail") throw new Error(rest[0] as string);
       else if (word === "retry_after") throw new RetryAfter(ms);

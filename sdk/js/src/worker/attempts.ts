@@ -60,7 +60,7 @@ export class Attempts {
   private prepare({ fence, job, lane, timed, leaseMs }: Assigned, session: string): () => void {
     const { send, log, client } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
-      write: (data) => send({ t: "write", fence, data }),
+      write: (data, intervalMs) => send({ t: "write", fence, data, intervalMs }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       results: (query) => readResults(client, running.run.id, query, running.signal()),
       backend: () => this.backend(session, fence, leaseMs),

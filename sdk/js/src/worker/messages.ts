@@ -75,7 +75,7 @@ export interface Assigned {
 
 export type ToThread =
   | { t: "done"; all: { fence: string; outcome: Outcome }[] }
-  | { t: "write"; fence: string; data: Uint8Array }
+  | { t: "write"; fence: string; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fence: string; fraction: number; message: string }
   /** status: the response to a request of the main thread has said this about a claim. */
   | { t: "status"; fence: string; status: "LOST" | "CANCELLED" }
@@ -84,7 +84,7 @@ export type ToThread =
 export type ToMain =
   | { t: "run"; session: string; all: Assigned[] }
   | { t: "stop"; fence: string; reason: Stop }
-  /** taken: the cluster has that many bytes of the output. */
+  /** taken: the cluster has at least this many bytes of the output. */
   | { t: "taken"; fence: string; bytes: number }
   /** rejected: the rest of the output cannot be stored. */
   | { t: "rejected"; fence: string; why: string }
@@ -126,7 +126,7 @@ export type ToJob =
 export type FromJob =
   | Call
   | { t: "started" }
-  | { t: "write"; data: Uint8Array }
+  | { t: "write"; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fraction: number; message: string }
   | { t: "cost"; cost: number }
   | { t: "warn"; cause: string; message: string }

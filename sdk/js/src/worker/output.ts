@@ -2,7 +2,8 @@ import { FairlaneError, fromBody, reasonOf, type ErrorBody } from "../errors.js"
 import { jitter, onAbort, sleep } from "../time.js";
 import type { Json } from "../wire.js";
 
-// What was written is sent when it holds a mark, or more than flushBytes, or is flushMs old.
+// Buffered text is sent when it contains a mark or exceeds flushBytes, or after the output interval.
+// That is flushMs, unless the handler sets another.
 const marks = new Set([..."\n.?!,"].map((mark) => mark.charCodeAt(0)));
 const flushBytes = 100,
   flushMs = 250;
@@ -14,8 +15,10 @@ const maxParts = 1024,
 const minPart = 256;
 /** patienceMs is how long output is sent again when whole calls are rejected. */
 const patienceMs = 60_000;
-/** gapMs from the beginning of one call to that of the next. */
-const gapMs = 10;
+/** takenStep bytes are acknowledged before the main thread is told. It needs that only for backpressure. */
+const takenStep = 4 << 10;
+/** minBuffer bytes are allocated at least, so that tokens share an allocation. */
+const minBuffer = 512;
 
 /** Output is what one run has written and the cluster does not have yet. */
 export class Output {
@@ -27,6 +30,13 @@ export class Output {
   progress: { fraction: number; message: string } | undefined;
   progressAt = 0;
   over = false;
+  /** told is the last value of base that the main thread was given. */
+  told = 0;
+  /** timer makes the sender look at this output again at timerAt. */
+  timer: ReturnType<typeof setTimeout> | undefined;
+  timerAt = Infinity;
+  /** onShrink is called when `kept` may have become shorter. */
+  onShrink: (() => void) | undefined;
   /** rejected is why the rest of the output cannot be stored. */
   rejected: string | undefined;
   /** spare is the unused end of the buffer that holds `kept`, so that many small writes take linear time. */
@@ -34,18 +44,22 @@ export class Output {
 
   constructor(readonly fence: string) {}
 
-  write(data: Uint8Array, now: number): void {
+  write(data: Uint8Array, now: number, intervalMs: number): void {
     if (this.over || data.length === 0) return;
-    if (this.ready === this.kept.length) this.dueAt = now + flushMs;
+    if (this.ready === this.kept.length || now + intervalMs < this.dueAt) this.dueAt = now + intervalMs;
     const length = this.kept.length + data.length;
     if (data.length > this.spare.length) {
-      const grown = Buffer.allocUnsafeSlow(data.length + 2 * this.kept.length);
+      const grown = Buffer.allocUnsafeSlow(Math.max(data.length + 2 * this.kept.length, minBuffer));
       this.spare = grown.subarray(this.kept.copy(grown));
     }
     this.spare.set(data);
     this.kept = Buffer.from(this.spare.buffer, this.spare.byteOffset - this.kept.length, length);
     this.spare = this.spare.subarray(data.length);
-    if (this.kept.length - this.ready > flushBytes || data.some((byte) => marks.has(byte)))
+    if (
+      intervalMs === 0 ||
+      this.kept.length - this.ready > flushBytes ||
+      data.some((byte) => marks.has(byte))
+    )
       this.ready = this.kept.length;
   }
 
@@ -85,6 +99,7 @@ export class Output {
     this.kept = this.kept.subarray(bytes);
     this.ready = Math.max(0, this.ready - bytes);
     this.base += bytes;
+    this.onShrink?.();
     return true;
   }
 
@@ -93,7 +108,15 @@ export class Output {
     this.kept = this.spare = Buffer.alloc(0);
     this.ready = 0;
     this.progress = undefined;
+    clearTimeout(this.timer);
+    this.onShrink?.();
   }
+}
+
+/** Flight is the part of one output in a call. */
+interface Flight {
+  output: Output;
+  part: Json;
 }
 
 export interface Answer {
@@ -101,12 +124,14 @@ export interface Answer {
 }
 
 /**
- * Sender carries the output and the progress of all runs to the cluster. One call is on its way at
- * a time; what comes meanwhile goes with the next one. A call is sent again as it is: each part
- * says at which offset it begins.
+ * Sender sends the output and progress of all runs, and batches them by load. When no call is in
+ * flight it sends immediately, and whatever becomes ready during a call shares the next one. Each
+ * part has its offset, so a call is safe to retry.
  */
 export class Sender {
   private readonly outputs = new Map<string, Output>();
+  /** queue has the outputs that have something ready, oldest first. */
+  private readonly queue = new Set<Output>();
   private poke: (() => void) | undefined;
   /** room is the size of one call. It shrinks to fit a proxy's limit. */
   private room = maxPart;
@@ -123,7 +148,13 @@ export class Sender {
       signal: AbortSignal;
     },
   ) {
-    onAbort(o.signal, () => this.wake());
+    onAbort(o.signal, () => {
+      this.poke?.();
+      for (const output of this.outputs.values()) {
+        clearTimeout(output.timer);
+        output.onShrink?.();
+      }
+    });
   }
 
   of(fence: string): Output {
@@ -132,15 +163,17 @@ export class Sender {
     return output;
   }
 
-  write(fence: string, data: Uint8Array): void {
-    this.of(fence).write(data, performance.now());
-    this.wake();
+  write(fence: string, data: Uint8Array, intervalMs = flushMs): void {
+    const output = this.of(fence),
+      now = performance.now();
+    output.write(data, now, intervalMs);
+    this.schedule(output, now);
   }
 
   progress(fence: string, fraction: number, message: string): void {
     const output = this.of(fence);
     if (!output.over) output.progress = { fraction, message };
-    this.wake();
+    this.schedule(output, performance.now());
   }
 
   /**
@@ -151,8 +184,8 @@ export class Sender {
     const output = this.outputs.get(fence);
     while (output && output.kept.length > most && !output.over && !this.o.signal.aborted) {
       output.ready = output.kept.length;
-      this.wake();
-      await sleep(20, this.o.signal);
+      this.schedule(output, performance.now());
+      await new Promise<void>((resolve) => (output.onShrink = resolve));
     }
     if (!output || output.kept.length === 0) return undefined;
     return { offset: String(output.base), data: output.kept.toString("base64") };
@@ -171,42 +204,57 @@ export class Sender {
   async run(): Promise<void> {
     let pause = 0;
     while (!this.o.signal.aborted) {
-      const now = performance.now();
-      const wait = Math.min(Infinity, ...[...this.outputs.values()].map((output) => output.wait(now)));
-      if (wait > 0) {
-        await new Promise<void>((resolve) => {
-          const timer = wait === Infinity ? undefined : setTimeout(resolve, wait);
-          this.poke = () => {
-            clearTimeout(timer);
-            resolve();
-          };
-        });
+      const now = performance.now(),
+        sent = this.gather(now);
+      if (sent.length === 0) {
+        await new Promise<void>((resolve) => (this.poke = resolve));
         this.poke = undefined;
         continue;
       }
-      const good = await this.deliver(now);
+      const good = await this.deliver(sent, now),
+        answered = performance.now();
+      for (const { output } of sent) this.schedule(output, answered);
       pause = good ? 0 : Math.min(Math.max(2 * pause, 250), 5000);
-      await sleep(good ? Math.max(0, gapMs - (performance.now() - now)) : jitter(pause), this.o.signal);
+      if (!good) await sleep(jitter(pause), this.o.signal);
     }
   }
 
-  private wake(): void {
-    this.poke?.();
+  /**
+   * schedule queues an output that has something ready, or else sets its timer. Each output has its
+   * own, so a call never visits a run that has nothing to send.
+   */
+  private schedule(output: Output, now: number): void {
+    const wait = output.wait(now);
+    if (wait === 0) {
+      this.queue.add(output);
+      this.poke?.();
+    } else if (now + wait < output.timerAt - 1 && !this.o.signal.aborted) {
+      // Timers count whole milliseconds, so a smaller gain is not worth a new one.
+      clearTimeout(output.timer);
+      output.timerAt = now + wait;
+      output.timer = setTimeout(() => {
+        output.timerAt = Infinity;
+        this.schedule(output, performance.now());
+      }, Math.ceil(wait));
+    }
   }
 
-  private async deliver(now: number): Promise<boolean> {
-    const sent: { output: Output; part: Json }[] = [];
+  /** gather takes as much from the queue as fits into one call. */
+  private gather(now: number): Flight[] {
+    const sent: Flight[] = [];
     let { room } = this;
-    for (const output of this.outputs.values()) {
+    for (const output of this.queue) {
       if (sent.length === maxParts || room <= 0) break;
-      if (output.wait(now) > 0) continue;
+      this.queue.delete(output);
+      if (output.wait(now) > 0) continue; // it has ended, or the previous call took what was ready
       const part = output.part(room, now);
       room -= (part["data"] as string).length + 100 + (output.progress?.message.length ?? 0);
       sent.push({ output, part });
     }
-    // They go last in the next call, so that a heavy writer does not starve the others.
-    for (const { output } of sent)
-      if (this.outputs.delete(output.fence)) this.outputs.set(output.fence, output);
+    return sent;
+  }
+
+  private async deliver(sent: Flight[], now: number): Promise<boolean> {
     let answer: Answer;
     try {
       answer = await this.o.send(sent.map((one) => one.part));
@@ -216,8 +264,7 @@ export class Sender {
     this.rejectedSince = undefined;
     let good = true;
     sent.forEach(({ output, part }, i) => {
-      const status = answer.statuses?.[i],
-        before = output.base;
+      const status = answer.statuses?.[i];
       if (!status || output.over) return;
       this.o.status(output.fence, status.status ?? "", now);
       // The cluster stores no more output for such a claim.
@@ -225,7 +272,7 @@ export class Sender {
         return output.end();
       const refused = status.error && fromBody(status.error);
       if (!this.settle(output, part, Number(status.end ?? 0), refused)) good = false;
-      if (output.base > before) this.o.taken(output.fence, output.base);
+      if (output.base - output.told >= takenStep) this.o.taken(output.fence, (output.told = output.base));
     });
     return good;
   }
@@ -240,7 +287,7 @@ export class Sender {
   }
 
   /** callRejected handles the rejection of a whole call, and reports whether the next one can follow immediately. */
-  private callRejected(error: Error, sent: { output: Output }[], now: number): boolean {
+  private callRejected(error: Error, sent: Flight[], now: number): boolean {
     const tooLarge = isTooLarge(error);
     if (tooLarge && this.room > minPart) {
       this.room /= 2;

@@ -47,9 +47,9 @@ class Attempt {
     job: Json,
   ) {
     this.running = new Running(fence, job, {
-      write: (data) => {
+      write: (data, intervalMs) => {
         this.written += data.length;
-        this.send({ t: "write", data });
+        this.send({ t: "write", data, intervalMs });
         this.hold();
       },
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),

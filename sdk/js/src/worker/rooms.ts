@@ -201,6 +201,8 @@ class Room {
           else if (m.t === "result") void nextResult(m);
           else if (m.t === "resume") void answer(running.resumeState(), m).then(send);
           else {
+            // If the handler has set no interval, that of the middleware on this thread applies.
+            if (m.intervalMs !== undefined) run.setOutputInterval(m.intervalMs);
             run.write(m.data).then(
               () => send({ t: "has", bytes: m.data.length }),
               (error: unknown) => send({ t: "failed", error: pack(error) }),

@@ -72,6 +72,12 @@ export interface Run {
    * it rejects and the attempt fails.
    */
   write(data: string | Uint8Array): Promise<void>;
+  /**
+   * Sets how long the text of this attempt's later writes can stay buffered, from 0 to 60,000 ms. The default is
+   * 250, and 0 sends every write immediately. Punctuation and long text are still sent early. No interval makes a
+   * write wait for the cluster. Every run of the SDK has this method; it is optional for runs that tests build by hand.
+   */
+  setOutputInterval?(ms: number): void;
   /** Reports progress as a fraction from 0 to 1, so 42% is 0.42. It never blocks, and replaces the previous report. */
   progress(fraction: number, message?: string): void;
   /**
@@ -93,6 +99,7 @@ export interface Run {
 /** maxAhead bytes of output may be on their way to the cluster. */
 const maxAhead = 1 << 20;
 const maxMessage = 1 << 10;
+const maxIntervalMs = 60_000;
 const utf8 = new TextEncoder();
 
 const reasons: Record<Exclude<Stop, "TIMED_OUT">, string> = {
@@ -113,7 +120,8 @@ export interface RunPort {
   /** A run has a backend for its checkpoints or, in a handler thread, the operations of the main thread's run. */
   backend?(): Backend;
   operations?(): Operations;
-  write(data: Uint8Array): void;
+  /** intervalMs is undefined unless the run has set an output interval. */
+  write(data: Uint8Array, intervalMs: number | undefined): void;
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
   cost?(cost: number): void;
@@ -136,7 +144,6 @@ const lazySignal = {
 /** Running is the run of one handler, seen from the worker. */
 export class Running implements Attempt {
   readonly run: ResumableRun;
-  readonly args: () => unknown;
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
   stoppedBy: Stop | undefined;
@@ -158,6 +165,7 @@ export class Running implements Attempt {
   private rejected: unknown;
   /** half is the first half of a surrogate pair that ended the last write, as a token of a model can. */
   private half = "";
+  private intervalMs: number | undefined;
   private written = 0;
   private taken = 0;
   private over = false;
@@ -173,7 +181,6 @@ export class Running implements Attempt {
       maxAttempts = Number(job["maxAttempts"] ?? 0),
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
     const { limitedBy = [], cost = 1, affinity = "" } = flowOf(job);
-    this.args = () => argsOf(this.job);
     const run: Omit<ResumableRun, "signal"> = {
       id: text("id"),
       origin: text("origin") || text("id"),
@@ -201,6 +208,7 @@ export class Running implements Attempt {
       fireTime: time(job["fireMs"]),
       fireCause: job["fireCause"] as string | undefined,
       write: (data) => this.write(data),
+      setOutputInterval: (ms) => this.setOutputInterval(ms),
       results: (options = {}) => this.results(options),
       step: ((name, f) => this.resume().step(name, f)) as ResumeMethods["step"],
       stepKey: (name) => `${text("checkpointOwner") || run.origin}:${name}`,
@@ -234,6 +242,10 @@ export class Running implements Attempt {
     };
     Object.defineProperty(run, owner, { value: this });
     this.run = Object.defineProperty(run, "signal", lazySignal) as ResumableRun;
+  }
+
+  args(): unknown {
+    return argsOf(this.job);
   }
 
   get isRepeat(): boolean {
@@ -321,6 +333,16 @@ export class Running implements Attempt {
     }
   }
 
+  private setOutputInterval(ms: unknown): void {
+    if (typeof ms !== "number" || !(ms >= 0 && ms <= maxIntervalMs))
+      throw invalid(
+        "the output interval",
+        typeof ms === "number" ? String(ms) : `of type ${tagOf(ms)}`,
+        "setOutputInterval expects 0 to 60000 milliseconds",
+      );
+    this.intervalMs = ms;
+  }
+
   private checkWritable(): void {
     if (this.stopped && this.stopped.reason !== "DRAINING") throw this.stopped;
     if (this.rejected) throw this.rejected;
@@ -362,7 +384,7 @@ export class Running implements Attempt {
 
   private send(bytes: Uint8Array): void {
     this.written += bytes.length;
-    if (bytes.length) this.port.write(bytes);
+    if (bytes.length) this.port.write(bytes, this.intervalMs);
   }
 
   /** checkOutput throws if the handler has returned although a part of its output is not stored. */

@@ -169,8 +169,8 @@ export class WorkerSession {
     this.claims.held.get(fence)?.done?.(outcome);
   }
 
-  write(fence: string, data: Uint8Array): void {
-    if (this.claims.held.has(fence)) this.sender.write(fence, data);
+  write(fence: string, data: Uint8Array, intervalMs: number | undefined): void {
+    if (this.claims.held.has(fence)) this.sender.write(fence, data, intervalMs);
   }
 
   progress(fence: string, fraction: number, message: string): void {

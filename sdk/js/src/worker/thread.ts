@@ -25,7 +25,7 @@ port.on("message", (m: ToThread) => {
   if (m.t === "drain") drain.abort(new Error("the worker is draining"));
   else if (m.t === "done") {
     for (const one of m.all) session?.done(one.fence, one.outcome);
-  } else if (m.t === "write") session?.write(m.fence, m.data);
+  } else if (m.t === "write") session?.write(m.fence, m.data, m.intervalMs);
   else if (m.t === "status") session?.status(m.fence, m.status);
   else session?.progress(m.fence, m.fraction, m.message);
 });

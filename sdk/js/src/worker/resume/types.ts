@@ -9,6 +9,7 @@ import type { Run } from "../run.js";
 export interface ResumableRun extends Run, ResumeMethods {
   /** The ID of the first job in this place of a chain or batch. It differs from `id` only in a retry that took that place. */
   readonly origin: string;
+  setOutputInterval(ms: number): void;
 }
 
 export interface ResumeMethods {
