@@ -117,6 +117,8 @@ func (a *adapter) do(ctx context.Context, job *fairlane.RawJob, word string, res
 		return nil
 	case "write":
 		return job.Token(text)
+	case "output_interval":
+		return job.SetOutputInterval(wait)
 	case "progress":
 		var message string
 		if len(rest) > 1 {
