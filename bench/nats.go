@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -203,7 +204,8 @@ func (q *natsQueue) stop() {
 		q.control.Close()
 	}
 	for _, p := range q.processes {
-		p.stop()
+		p.signal(syscall.SIGKILL) // the data is deleted anyway
+		<-p.ended
 	}
 }
 

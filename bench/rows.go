@@ -18,7 +18,7 @@ const (
 // replicatedPeers keep each job on three machines, as Fairlane does: its aims are ratios to the best of them.
 var replicatedPeers = []string{natsName, rabbitName}
 
-// aimSystems are measured by --aims, beside the baselines. Raw raft and the echo server show the limits of Fairlane.
+// aimSystems are measured by --aims, beside the baselines. Redis, raw raft and the echo server are references.
 const aimSystems = "^(" + fairlaneWAL + "|" + natsName + "|" + rabbitName + "|" + redisName + "|" + raftWALName + "|" + echoName + ")$"
 
 // groups in the order of their tables, with what stands above each.
