@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/calendar"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -94,7 +95,7 @@ func later(at int64, d time.Duration) int64 { return at + min(d.Milliseconds(), 
 
 // awaitFire waits, until something may be due earlier at the most.
 func (l *leadership) awaitFire(d time.Duration) {
-	timer := time.NewTimer(d)
+	timer := time.NewTimer(min(d, beat.Until(fireLook)))
 	defer timer.Stop()
 	select {
 	case <-l.fires.earlier:

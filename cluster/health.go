@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 const (
@@ -141,8 +143,6 @@ func (n *Node) NotLeading() string {
 
 // watchHealth judges this node for as long as it lives.
 func (n *Node) watchHealth() {
-	ticker := time.NewTicker(healthLook)
-	defer ticker.Stop()
 	for looks := 1; ; looks++ {
 		looked := time.Now()
 		n.judge()
@@ -151,7 +151,7 @@ func (n *Node) watchHealth() {
 			n.stores.Disk.KeepReserve()
 		}
 		select {
-		case <-ticker.C:
+		case <-beat.After(healthLook):
 		case <-n.life.Done():
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -35,14 +36,12 @@ func (n *Node) WatchDisks(ctx context.Context, ask func(context.Context, Member)
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	var open sync.Map // IDs of the voters that are being asked; a slow one must not delay the others
-	tick := time.NewTicker(healthLook)
-	defer tick.Stop()
 	for {
 		grown := false
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-beat.After(healthLook):
 		case <-n.machine.askDisks.due:
 			grown = true
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -62,7 +63,7 @@ func (l *leadership) keepMembers() {
 		l.raiseRules()
 		l.lookAfter(p)
 		if recorded && time.Since(l.began) > formingWait && !slices.ContainsFunc(n.servers(), isNonvoter) {
-			timer.Reset(settledLook)
+			timer.Reset(beat.Until(settledLook))
 		} else {
 			timer.Reset(memberLook)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 // A cold start begins when a queue needs a worker that it does not have. A job's wait does not tell
@@ -29,13 +30,11 @@ type knownShortages struct {
 
 // watchColdStarts notes when shortages begin and end, until ctx ends.
 func (s *server) watchColdStarts(ctx context.Context) {
-	ticker := time.NewTicker(watchColdStartsEvery)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-beat.After(watchColdStartsEvery):
 			s.withinColdStart()
 		}
 	}

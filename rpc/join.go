@@ -14,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -300,7 +301,7 @@ func (s *server) announce(ctx context.Context) {
 		if pause = min(2*pause, announceEvery); !known {
 			pause = announceSoon
 		}
-		look.Reset(pause)
+		look.Reset(min(pause, beat.Until(announceEvery)))
 		if !known || leader == s.node.ID() || s.node.Announced() && s.node.Located() { // a leader records itself
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
@@ -152,14 +153,12 @@ func memberAnswer(m cluster.Member) *v1.Member {
 // neighbours asks all other members for their status, again and again until ctx ends, and passes the answers to
 // the node. A slow member does not delay the others.
 func (s *server) neighbours(ctx context.Context) {
-	look := time.NewTicker(cluster.AskEvery)
-	defer look.Stop()
 	asked := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-look.C:
+		case <-beat.After(cluster.AskEvery):
 		}
 		if time.Since(asked) < cluster.CalmEvery-cluster.AskEvery/2 && s.node.AllWell() {
 			continue

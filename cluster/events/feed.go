@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 const (
@@ -21,8 +22,8 @@ const (
 	dispatchStep = 4096
 	// dispatchRest is how much longer the dispatcher rests than it worked: it never takes more than a tenth of one processor.
 	dispatchRest = 9
-	// maxRest of the dispatcher between two rounds.
-	maxRest = 250 * time.Millisecond
+	// The dispatcher skips a rest below minRest, and rests for at most maxRest.
+	minRest, maxRest = 100 * time.Microsecond, 250 * time.Millisecond
 	// lookAgain is how often watched queues are looked at without an event: the user limits of a queue are freed in others too.
 	lookAgain = time.Second
 )
@@ -135,33 +136,36 @@ func (f *Feed) tellWorkers(sessions []fsm.SessionID) {
 
 // Dispatch until ctx ends.
 func (f *Feed) Dispatch(ctx context.Context) {
-	again := time.NewTicker(lookAgain)
+	again := time.NewTimer(beat.Until(lookAgain))
 	defer again.Stop()
-	rest := time.NewTimer(0)
-	defer rest.Stop()
+	var rested time.Time
 	for {
 		select {
 		case <-f.poke:
 		case <-again.C:
+			again.Reset(beat.Until(lookAgain))
 			f.lookAtQueues()
 			continue
 		case <-ctx.Done():
 			return
 		}
-		began := time.Now()
-		if f.dispatchRound() {
-			poke(f.poke)
-		}
-		if pause := min(dispatchRest*time.Since(began), maxRest); pause > 100*time.Microsecond {
-			rest.Reset(pause)
+		if pause := time.Until(rested); pause > minRest {
 			select {
-			case <-rest.C:
+			case <-time.After(pause):
 			case <-ctx.Done():
 				return
 			}
 		}
+		began := time.Now()
+		if f.dispatchRound() {
+			poke(f.poke)
+		}
+		rested = time.Now().Add(min(dispatchRest*time.Since(began), maxRest))
 	}
 }
+
+// WatchesJobs reports whether somebody is waiting for a job or its output at this node.
+func (f *Feed) WatchesJobs() bool { return f.kinds[WatchJobs].all.Load() > 0 }
 
 // dispatchRound pokes the watches of what happened since the last round. more: events are left for another one.
 func (f *Feed) dispatchRound() (more bool) {

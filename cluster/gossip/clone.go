@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 const (
@@ -82,14 +84,12 @@ func (g *Gossip) askRivals() (answers string) {
 
 // watchRivals notices a copy of this node that was started later.
 func (g *Gossip) watchRivals(ctx context.Context) {
-	look := time.NewTicker(rivalLook)
-	defer look.Stop()
 	last := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-look.C:
+		case <-beat.After(rivalLook):
 		}
 		at := g.askRivals()
 		if at != last { // a copy that is refused while it starts answers once

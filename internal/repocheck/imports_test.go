@@ -38,7 +38,7 @@ var rules = map[string]rule{
 	"fsm":       {pure: true, ours: []string{"scheduler", logGen}},
 	"calendar":  {ours: []string{"fsm", logGen}},
 	"cluster":   {ours: []string{"fsm", "scheduler", "calendar", "internal", logGen}},
-	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", "internal/compat", "internal/history", "internal/alerts", "internal/headroom", logGen, publicGen}},
+	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", "internal/compat", "internal/history", "internal/alerts", "internal/headroom", "internal/beat", logGen, publicGen}},
 	"ui":        {},
 	"client":    {ours: []string{"internal", publicGen}},
 	"internal":  {},

@@ -5,40 +5,35 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 // heartbeatsPerTimeout go to a follower in the time after which it would stand for election.
 const heartbeatsPerTimeout = 3
 
-// heartbeats lets those to all followers go out at the same moment. raft sends one to each follower
-// at random times, 5 to 10 in each time-out: most of what an idle cluster costs is that its machines
-// wake up for them.
+// heartbeats sends those to all followers at the same moments, together with the node's other periodic
+// work. Raft would send each at a random time, 5 to 10 times in each timeout.
 type heartbeats struct {
 	mu   sync.Mutex
 	last map[raft.ServerID]time.Time
-	next time.Time // when the one goes out that waits now, or waited last
 }
 
-// wait before a heartbeat goes to a node, until done is closed. It is sent so long after the last one
-// to the same node, or earlier if another one is.
+// wait delays a heartbeat until the next beat, unless that is more than every after the previous
+// heartbeat. It returns early when done is closed.
 func (h *heartbeats) wait(id raft.ServerID, every time.Duration, done <-chan struct{}) {
 	h.mu.Lock()
 	now := time.Now()
-	due := h.last[id].Add(every)
-	switch {
-	case due.Before(now):
-		due = now
-	case h.next.After(now) && h.next.Before(due):
-		due = h.next
-	default:
-		h.next = due
+	due := now
+	if left, until := h.last[id].Add(every).Sub(now), beat.Until(every); until <= left+time.Millisecond {
+		due = now.Add(min(left, until))
 	}
 	if h.last == nil {
 		h.last = make(map[raft.ServerID]time.Time)
 	}
 	h.last[id] = due
 	h.mu.Unlock()
-	if due == now {
+	if !due.After(now) {
 		return
 	}
 	timer := time.NewTimer(due.Sub(now))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 // recordEvery is how often a running node compares the members with its record of them.
@@ -55,7 +56,7 @@ func (r *Repairer) RecordMembers(ctx context.Context, node Node) {
 	path := filepath.Join(r.Dir, membersFile)
 	var recorded identity
 	_ = readRecord(path, &recorded) // a missing or corrupt record is written again
-	for last := false; ; last = pause(ctx, recordEvery) != nil {
+	for last := false; ; last = pause(ctx, beat.Until(recordEvery)) != nil {
 		now, ok := memberIdentity(node)
 		if ok && (now.NodeID != recorded.NodeID || now.ClusterID != recorded.ClusterID || !slices.Equal(now.Peers, recorded.Peers)) {
 			if err := writeRecord(path, now); err == nil {
