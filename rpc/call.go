@@ -174,8 +174,11 @@ func isPlain(r *http.Request) bool {
 // bodies of plain calls and of their answers, to be used again.
 var bodies = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// maxBodyKept is the largest that is used again.
-const maxBodyKept = 64 << 10
+// maxBodyKept is the largest buffer that is reused. One that grew to hold the largest command fits.
+const maxBodyKept = 4 * maxCommandBytes
+
+// maxUnchunked is the size up to which net/http sets the length of a response itself.
+const maxUnchunked = 2 << 10
 
 func keepBody(body *bytes.Buffer) {
 	if body.Cap() <= maxBodyKept {
@@ -203,6 +206,9 @@ func (c *call[Req, Resp]) servePlain(s *server, w http.ResponseWriter, r *http.R
 		return
 	}
 	w.Header()["Content-Type"] = kind
+	if len(out) > maxUnchunked {
+		w.Header()["Content-Length"] = []string{strconv.Itoa(len(out))}
+	}
 	_, _ = w.Write(out) // an error means that the caller has gone
 }
 
