@@ -41,12 +41,12 @@ var (
 	errNoPayloadRoom = errors.New("the log needs the remaining disk space")
 )
 
-// payloadFiles keep payloads of waiting jobs out of the node's memory. They are no part of its durable
-// data: nothing is flushed, and after a restart the log and the snapshot make them anew. A file has no
-// name from the moment it is made, so a crash leaves nothing. It is closed, which frees its room, by the
-// garbage collector: once no job and no snapshot refers to it.
+// payloadFiles keep the payloads of jobs out of the node's memory. They are not durable: nothing is
+// synced, and a restart rebuilds them from the log and the snapshot. A file is unlinked when it is
+// created, so a crash leaves nothing behind. The garbage collector closes it, which frees its space,
+// once no job and no snapshot refers to it.
 //
-// Only raft's goroutine for the machine calls Keep.
+// Only Raft's goroutine for the state machine calls Keep.
 type payloadFiles struct {
 	dir   string
 	stall time.Duration
@@ -57,8 +57,11 @@ type payloadFiles struct {
 	writeAt   func(file *os.File, data []byte, offset int64) (int, error)
 	writeBack func(file *os.File, offset, size int64) error
 
+	logged loggedPayloads
+	buffer []byte // in which Keep joins payloads
+
+	writing sync.Mutex   // guards the next three fields
 	last    *payloadFile // that is being filled; nil: none
-	buffer  []byte       // in which Keep joins payloads
 	granted int64        // bytes that may be written before hasRoom is asked again
 	failed  time.Time    // when the disk last did not take a payload; zero: it takes them
 
@@ -77,25 +80,33 @@ type dirtyRange struct {
 	from, to int64
 }
 
-// payloadFile is a file without a name. Raft's goroutine alone uses the numbers.
+// payloadFile is an unlinked file, or a segment of the log.
 type payloadFile struct {
 	*os.File
-	size, free int64
-	handed     int64 // bytes that were handed to the disk
+	isLog      bool
+	size, free atomic.Int64 // size stays 0 in a segment
+	handed     int64        // bytes that were queued for write-back
 	owner      *payloadFiles
 }
 
 func newPayloadFiles(c Config, fatal func(error)) *payloadFiles {
-	return &payloadFiles{
+	p := &payloadFiles{
 		dir: c.DataDir, stall: cmp.Or(c.Timing.WriteStall, diskio.DefaultStall), log: c.Logger.Named("payloads"), fatal: fatal,
 		hasRoom: func(int64) bool { return true }, writeAt: (*os.File).WriteAt, writeBack: diskio.WriteBack,
 	}
+	p.logged.files, p.logged.wake = p, make(chan struct{}, 1)
+	return p
 }
 
 // Keep implements fsm.PayloadStore. While the disk is full or fails, payloads stay in memory. The
 // node then reports a shortage, which stops new jobs.
 func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
-	if !p.failed.IsZero() && time.Since(p.failed) < payloadRetry {
+	if len(payloads) == 1 {
+		if kept := p.logged.keep(payloads[0]); kept != nil {
+			return kept
+		}
+	}
+	if p.pauses() {
 		return nil
 	}
 	data := p.buffer[:0]
@@ -105,6 +116,23 @@ func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 	if cap(data) <= payloadWrite {
 		p.buffer = data
 	}
+	if stored := p.write(data); stored != nil {
+		return stored
+	}
+	return nil
+}
+
+// pauses reports whether a write has just failed.
+func (p *payloadFiles) pauses() bool {
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	return !p.failed.IsZero() && time.Since(p.failed) < payloadRetry
+}
+
+// write appends to the current file. It returns nil if the disk does not take the data now.
+func (p *payloadFiles) write(data []byte) *storedPayloads {
+	p.writing.Lock()
+	defer p.writing.Unlock()
 	stored, err := p.append(data)
 	switch {
 	case err != nil && p.failed.IsZero():
@@ -133,38 +161,40 @@ func (p *payloadFiles) append(data []byte) (*storedPayloads, error) {
 		}
 	}
 	p.granted -= size
-	if p.last == nil || p.last.size >= payloadFileBytes {
+	if p.last == nil || p.last.size.Load() >= payloadFileBytes {
 		file, err := p.open()
 		if err != nil {
 			return nil, err
 		}
 		p.last = &payloadFile{File: file, owner: p}
 	}
-	f := p.last
-	if _, err := p.writeAt(f.File, data, f.size); err != nil {
+	f, at := p.last, p.last.size.Load()
+	if _, err := p.writeAt(f.File, data, at); err != nil {
 		return nil, err // The next write overwrites whatever this one left.
 	}
-	stored := &storedPayloads{file: f, at: f.size, size: len(data)}
-	stored.sums = make([]uint32, 0, (len(data)+payloadBlock-1)/payloadBlock)
+	p.handOver(f, f.size.Add(size))
+	return &storedPayloads{file: f, at: at, size: len(data), sums: blockSums(data)}, nil
+}
+
+func blockSums(data []byte) []uint32 {
+	sums := make([]uint32, 0, (len(data)+payloadBlock-1)/payloadBlock)
 	for block := range slices.Chunk(data, payloadBlock) {
-		stored.sums = append(stored.sums, crc32.Checksum(block, castagnoli))
+		sums = append(sums, crc32.Checksum(block, castagnoli))
 	}
-	f.size += size
-	p.handOver(f)
-	return stored, nil
+	return sums
 }
 
 // handOver queues what was added to a file for write-back, and starts flush unless it runs.
-func (p *payloadFiles) handOver(f *payloadFile) {
-	if f.size-f.handed < payloadWrite && f.size < payloadFileBytes {
+func (p *payloadFiles) handOver(f *payloadFile, size int64) {
+	if size-f.handed < payloadWrite && size < payloadFileBytes {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.dirty = append(p.dirty, dirtyRange{f.File, f.handed, f.size}); len(p.dirty) == 1 {
+	if p.dirty = append(p.dirty, dirtyRange{f.File, f.handed, size}); len(p.dirty) == 1 {
 		go p.flush()
 	}
-	f.handed = f.size
+	f.handed = size
 }
 
 // flush writes back the queued ranges. It does so in small steps, so that a long queue is not
@@ -205,6 +235,15 @@ func (p *payloadFiles) restartError(problem string, cause error) error {
 	return &fault.RestartError{Err: fmt.Errorf(
 		"a temporary payload file in %s %s: %w. Restart the node, which rebuilds the file from the snapshot and the log, and check the disk",
 		p.dir, problem, cause)}
+}
+
+// unreadable returns the error with which the node stops after a failed read.
+func (f *payloadFile) unreadable(cause error) error {
+	if !f.isLog {
+		return f.owner.restartError("is corrupt or unreadable", cause)
+	}
+	return &fault.RestartError{Err: fmt.Errorf(
+		"a payload in %s is corrupt or unreadable: %w. Restart the node, which verifies its log, and check the disk", f.Name(), cause)}
 }
 
 // open makes a file and deletes its name.
@@ -253,7 +292,7 @@ type storedPayloads struct {
 func (s *storedPayloads) Read(data []byte, offset int) {
 	if err := s.read(data, offset); err != nil {
 		clear(data)
-		err = s.file.owner.restartError("is corrupt or unreadable", err)
+		err = s.file.unreadable(err)
 		s.file.owner.fatal(err)
 		panic(err)
 	}
@@ -290,9 +329,10 @@ func (s *storedPayloads) readBlocks(data []byte, offset int) error {
 }
 
 // Free implements fsm.StoredPayloads.
-func (s *storedPayloads) Free(size int) { s.file.free += int64(size) }
+func (s *storedPayloads) Free(size int) { s.file.free.Add(int64(size)) }
 
 // Sparse implements fsm.StoredPayloads: a full file of which a quarter is left is worth copying the rest.
 func (s *storedPayloads) Sparse() bool {
-	return s.file.size >= payloadFileBytes && s.file.free > s.file.size/4*3
+	size := s.file.size.Load()
+	return size >= payloadFileBytes && s.file.free.Load() > size/4*3
 }

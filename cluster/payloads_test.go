@@ -82,7 +82,7 @@ func TestPayloadsGoToTheDisk(t *testing.T) {
 	for range 400 { // 40 MiB
 		files.Keep([][]byte{make([]byte, size)})
 		awaitFlush(files)
-		if left := files.last.size - end[files.last.File]; left >= most {
+		if left := files.last.size.Load() - end[files.last.File]; left >= most {
 			t.Fatalf("%d bytes of a file are left to the system, want fewer than %d", left, most)
 		}
 	}
@@ -155,11 +155,11 @@ func TestPayloadCorruptionSweep(t *testing.T) {
 	}
 	must(m.Snapshot().WriteTo(&intact))
 	file := files.last
-	original := make([]byte, file.size)
+	original := make([]byte, file.size.Load())
 	must(file.ReadAt(original, 0))
 	detected := 0
 	for i := range faults {
-		at := rng.Int64N(file.size)
+		at := rng.Int64N(file.size.Load())
 		switch i % 3 {
 		case 0:
 			must(file.WriteAt([]byte{original[at] ^ 1<<rng.IntN(8)}, at))
@@ -196,7 +196,7 @@ func TestPayloadCorruptionSweep(t *testing.T) {
 	if detected < faults*2/3 {
 		t.Errorf("only %d of %d faults were detected, but every flip and truncation changes a payload", detected, faults)
 	}
-	t.Logf("%d faults in %d bytes: %d detected, %d harmless, 0 served", faults, file.size, detected, faults-detected)
+	t.Logf("%d faults in %d bytes: %d detected, %d harmless, 0 served", faults, file.size.Load(), detected, faults-detected)
 }
 
 func enqueueBatch(payload []byte) *logv1.Batch {

@@ -7,6 +7,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/space"
 	"github.com/fairlane-scheduler/fairlane/cluster/logonce"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
 const (
@@ -46,6 +47,7 @@ func (n *Node) manageSpace() {
 	n.space = space.New(n.stores.Files())
 	n.stores.Snapshots.SnapshotStore = n.space.Snapshots(n.stores.Snapshots.SnapshotStore)
 	n.machine.payloads.hasRoom = n.space.HasRoom
+	n.machine.payloads.logged.locate = n.stores.Locate
 }
 
 // watchSpace checks the disk and takes early snapshots until the node stops.
@@ -58,8 +60,6 @@ func (n *Node) watchSpace() {
 		snapshotAfter, collectAfter time.Time
 	)
 	warnings := logonce.New(n.log, logonce.RepeatAfter)
-	tick := time.NewTicker(healthLook)
-	defer tick.Stop()
 	for {
 		state := space.State{Applied: n.machine.applied(), SnapshotIndex: n.snapshotIndex}
 		n.View(func(m *fsm.Machine) { state.Bytes = m.SnapshotBytes() })
@@ -67,6 +67,7 @@ func (n *Node) watchSpace() {
 		if err != nil && warnings.IsNew("space") {
 			n.log.Warn("could not free disk space", "error", err)
 		}
+		n.machine.payloads.logged.allow(verdict.Ample)
 		if verdict.Shortage == "" {
 			if err := n.machine.payloads.check(); err != nil {
 				verdict.Shortage = n.config.DataDir + " does not accept payload files: " + err.Error()
@@ -87,7 +88,7 @@ func (n *Node) watchSpace() {
 		select {
 		case <-n.life.Done():
 			return
-		case <-tick.C:
+		case <-beat.After(healthLook):
 		case <-n.machine.checkSpace.due:
 		case err := <-snapshot: // Raft has logged an error.
 			if snapshot = nil; err == nil {

@@ -40,4 +40,13 @@ func newJobTable(store PayloadStore) *jobstore.Table {
 type BatchReader struct{ reader jobstore.BatchReader }
 
 // Read decodes an entry.
-func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) { return r.reader.Read(data) }
+func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
+	r.reader.Borrow = false
+	return r.reader.Read(data)
+}
+
+// Borrow is Read for an entry that never changes afterwards. Large payloads point into it.
+func (r *BatchReader) Borrow(data []byte) (*logv1.Batch, error) {
+	r.reader.Borrow = true
+	return r.reader.Read(data)
+}

@@ -81,6 +81,28 @@ func (l *walLog) StoreLogs(entries []*raft.Log) error {
 	return err
 }
 
+// Locate returns the file and the offset of the data of an entry that is written and committed. Those
+// bytes never change. Only raft-wal has such a place.
+func (s *Stores) Locate(entry *raft.Log) (path string, offset int64, ok bool) {
+	l, ok := s.log.(*walLog)
+	if !ok {
+		return "", 0, false
+	}
+	for _, info := range slices.Backward(l.list.segments()) {
+		if info.BaseIndex > entry.Index {
+			continue
+		}
+		if open, ok := l.filer.readers.Load(info.ID); ok {
+			r := open.(*segmentReader)
+			if entries, i := r.contents.Load().Entries, entry.Index-info.BaseIndex; i < uint64(len(entries)) {
+				return r.file.Name(), entries[i].DataOffset(entry), true
+			}
+		}
+		break
+	}
+	return "", 0, false
+}
+
 // isolate implements diskLog. A segment is verified as a whole at the next start, so all of it must go.
 func (l *walLog) isolate(index uint64) (through uint64, held bool, err error) {
 	l.filer.sealUpTo.Store(index)
@@ -151,6 +173,8 @@ type verifyingFiler struct {
 	scanned map[uint64]walformat.Contents
 	// sealUpTo makes the next append the last one of a segment that starts at or before this index.
 	sealUpTo atomic.Uint64
+	// readers has the *segmentReader of each open segment, by ID.
+	readers sync.Map
 }
 
 // Create implements types.SegmentFiler. segmentList has created the file already.
@@ -188,9 +212,10 @@ func (f *verifyingFiler) open(info types.SegmentInfo) (*segmentReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, contents := &segmentReader{file: file, info: info}, f.scanned[info.ID]
+	r, contents := &segmentReader{file: file, info: info, filer: f}, f.scanned[info.ID]
 	delete(f.scanned, info.ID)
 	r.contents.Store(&contents)
+	f.readers.Store(info.ID, r)
 	return r, nil
 }
 
@@ -200,6 +225,7 @@ var entryBuffers = sync.Pool{New: func() any { return new([]byte) }}
 type segmentReader struct {
 	file     *os.File
 	info     types.SegmentInfo
+	filer    *verifyingFiler
 	contents atomic.Pointer[walformat.Contents]
 }
 
@@ -218,7 +244,10 @@ func (r *segmentReader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	return &types.PooledBuffer{Bs: data, CloseFn: func() { entryBuffers.Put(buffer) }}, nil
 }
 
-func (r *segmentReader) Close() error { return r.file.Close() }
+func (r *segmentReader) Close() error {
+	r.filer.readers.CompareAndDelete(r.info.ID, r)
+	return r.file.Close()
+}
 
 type segmentWriter struct {
 	types.SegmentWriter

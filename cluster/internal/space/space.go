@@ -73,6 +73,8 @@ type Verdict struct {
 	Shortage string
 	// Snapshot is true if a snapshot fits and would free enough space.
 	Snapshot bool
+	// Ample is true if the disk needs no attention. It then has space for another copy of the state.
+	Ample bool
 }
 
 // usage is one measurement of the disk, in bytes.
@@ -97,7 +99,7 @@ func (m *Manager) Check(state State) (Verdict, error) {
 	free, _, known := m.files.Free()
 	if !known || int64(free)-required(next) >= ample {
 		m.short = false
-		return Verdict{}, nil
+		return Verdict{Ample: true}, nil
 	}
 	snapshot := state.SnapshotIndex()
 	err := errors.Join(m.deleteOldSnapshots(), m.trimLog(snapshot))

@@ -15,6 +15,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -48,6 +49,15 @@ func (e Entry) Read(file io.ReaderAt, buffer []byte) ([]byte, error) {
 		return nil, ErrChecksum
 	}
 	return data, nil
+}
+
+// DataOffset returns where the data of the log entry starts in the segment.
+func (e Entry) DataOffset(log *raft.Log) int64 {
+	var header []byte
+	for _, field := range []uint64{log.Index, log.Term, uint64(log.Type), uint64(len(log.Data))} {
+		header = binary.AppendUvarint(header, field)
+	}
+	return int64(e.offset) + int64(len(header))
 }
 
 // Contents describes the valid batches at the start of a segment.

@@ -15,6 +15,8 @@ import (
 // command leaves it to protobuf. One caller at a time.
 type BatchReader struct {
 	names RecentNames
+	// Borrow lets large payloads point into the entry.
+	Borrow bool
 }
 
 // Read an entry.
@@ -276,7 +278,9 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 		case 4<<3 | varintField:
 			into.Priority = int32(f.number)
 		case 5<<3 | bytesField:
-			into.Payload = f.copied()
+			if into.Payload = f.bytes; !r.Borrow || len(f.bytes) < leastLarge {
+				into.Payload = f.copied()
+			}
 		case 6<<3 | varintField:
 			into.PayloadIsJson = f.number != 0
 		case 7<<3 | varintField:

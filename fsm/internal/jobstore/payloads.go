@@ -20,8 +20,9 @@ type StoredPayloads interface {
 const (
 	// maxLoose bytes of payloads stay in memory: few waiting jobs cost no store anything.
 	maxLoose = 2 << 20
-	// leastLarge bytes of a payload are stored alone.
-	leastLarge = 64 << 10
+	// A payload of leastLarge bytes is stored immediately and separately, while the log entry that has it
+	// is applied. The store can then refer to the log instead of writing a copy.
+	leastLarge = 8 << 10
 	// sweepPages is how many pages one batch looks at, and sweepBytes about how much it moves.
 	sweepPages = 64
 	sweepBytes = 1 << 20
@@ -112,13 +113,22 @@ func (t *Table) keepPayload(p *jobPage, slot int, payload []byte) {
 	if len(payload) == 0 {
 		return
 	}
+	if len(payload) >= leastLarge && t.store != nil {
+		if stored := t.store.Keep([][]byte{payload}); stored != nil {
+			packed := &packedPayloads{StoredPayloads: stored}
+			for next := slot + 1; next <= pageJobs; next++ {
+				packed.at[next] = uint32(len(payload))
+			}
+			p.packed = append(slices.Clip(p.packed), packed)
+			return
+		}
+		t.sweeping = true // to try again
+	}
 	if p.loose == nil {
 		p.loose = new([pageJobs][]byte)
 	}
 	p.loose[slot] = payload
-	if t.loose += len(payload); len(payload) >= leastLarge {
-		t.pack(p)
-	}
+	t.loose += len(payload)
 }
 
 // ReplacePayload changes the payload of a job whose record is encoded. The caller then stores the
@@ -152,10 +162,14 @@ func (t *Table) dropPayload(p *jobPage, slot int) {
 		p.loose[slot] = nil
 		return
 	}
-	for _, packed := range p.packed {
+	for i, packed := range p.packed {
 		if size := packed.size(slot); size > 0 {
 			packed.Free(size)
 			t.sweeping = t.sweeping || packed.Sparse()
+			if size == int(packed.at[pageJobs]) { // Other jobs of the page must not keep its file open.
+				p.packed = slices.Concat(p.packed[:i], p.packed[i+1:])
+			}
+			return
 		}
 	}
 }
