@@ -17,11 +17,11 @@
 // waits in a queue is told that nothing was done, what is in flight that its outcome is unknown, and only when its
 // goroutines are gone may another leadership of this node begin.
 //
-// Output is lazy: it waits a moment for others, rides in every batch that goes out anyway, and stands at its front.
+// Output is at the front of any batch. It gets a batch of its own only if the last one with output is not too recent.
 //
 // # Where to look
 //
-// The way of a call: pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
+// The path of a request: queue.go, pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
 // cluster from fresh nodes: form.go. Members, and who of them votes: members.go, voters.go. What only a leader does: duties.go.
 // Connections between nodes: internal/transport.
 //

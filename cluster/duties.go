@@ -36,6 +36,8 @@ type leadership struct {
 	lazy   queue         // output
 	room   chan struct{} // closed when urgent has room again; nil while nobody waits
 	want   int
+	// outputDue is the earliest time for a batch that has only output.
+	outputDue time.Time
 	// flying are the commands of the batch in flight.
 	flying []*pending
 	// inHandOff: raft refused the last batch because of a transfer of leadership.
@@ -143,7 +145,7 @@ func (l *leadership) close(reason error) {
 		l.room = nil
 	}
 	for _, q := range []*queue{&l.urgent, &l.normal, &l.lazy} {
-		for _, p := range q.list {
+		for p := range q.all() {
 			l.answer(p, answer{err: l.closed})
 		}
 		*q = queue{}

@@ -29,17 +29,17 @@ func (h *queueHolders) add(p *pending, n int) {
 // checkHeadroom refuses a command whose API key holds too much of the queue. Counting starts only
 // when the queue is half full, so that it costs nothing otherwise.
 func (q *queue) checkHeadroom(p *pending, maxBytes int) error {
-	if len(q.list) < maxQueued/2 && q.bytes < maxBytes/2 {
+	if q.count < maxQueued/2 && q.bytes < maxBytes/2 {
 		return nil
 	}
 	if q.holders == nil {
 		q.holders = new(queueHolders)
-		for _, queued := range q.list {
+		for queued := range q.all() {
 			q.holders.add(queued, 1)
 		}
 	}
 	key := p.sender()
-	if key == "" || headroom.Admits(q.holders.commands[key], 1, len(q.list), maxQueued) &&
+	if key == "" || headroom.Admits(q.holders.commands[key], 1, q.count, maxQueued) &&
 		headroom.Admits(q.holders.bytes[key], p.bytes, q.bytes, maxBytes) {
 		return nil
 	}

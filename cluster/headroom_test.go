@@ -47,7 +47,7 @@ func TestOneKeyCannotFillTheWriteQueues(t *testing.T) {
 				t.Errorf("another key: %v", err)
 			}
 			for _, q := range []*queue{&l.normal, &l.lazy} {
-				for range len(q.list) / 4 {
+				for range q.count / 4 {
 					q.pop()
 				}
 			}

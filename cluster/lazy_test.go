@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -39,8 +40,8 @@ func TestOutputSharesEntries(t *testing.T) {
 		}
 	})
 	entries, took := n.raft.LastIndex()-before, time.Since(began)
-	if most := uint64(took/coalesceTime) + 3; entries > most {
-		t.Errorf("%d appends took %d log entries in %v, want at most %d", streams*each, entries, took, most)
+	if most := uint64(streams * each / 4); entries > most {
+		t.Errorf("%d appends took %d log entries, want at most %d", streams*each, entries, most)
 	}
 	t.Logf("%d appends of %d streams: %d entries in %v", streams*each, streams, entries, took)
 }
@@ -57,8 +58,16 @@ func TestOutputRides(t *testing.T) {
 		}
 		return p
 	}
+	idle := submit(output(1, 1, 0, "w"))
+	if b := l.pack(); b == nil || len(b.pending) != 1 || b.pending[0] != idle {
+		t.Fatalf("output of an idle cluster: %+v", b)
+	}
+	l.restOutput(time.Hour)
+	if rest := time.Until(l.outputDue); rest > maxOutputRest {
+		t.Errorf("after a slow batch, output waits for %v", rest)
+	}
+	l.outputDue = time.Now().Add(time.Hour)
 	first := submit(output(1, 1, 0, "x"))
-	first.since = time.Now().Add(time.Hour) // never due in this test
 	if now, wait := l.hasWork(); now || wait <= 0 {
 		t.Errorf("output alone asks for an entry: %v %v", now, wait)
 	}
@@ -72,24 +81,24 @@ func TestOutputRides(t *testing.T) {
 	}
 	// Due: it goes alone.
 	second := submit(output(1, 1, 1, "y"))
-	second.since = time.Now().Add(-coalesceTime)
+	l.outputDue = time.Now()
 	if b := l.pack(); b == nil || len(b.pending) != 1 || b.pending[0] != second {
 		t.Fatalf("output that is due: %+v", b)
 	}
 	// Much: it does not wait.
-	third := submit(output(1, 1, 2, string(make([]byte, coalesceBytes))))
-	third.since = time.Now().Add(time.Hour)
+	submit(output(1, 1, 2, string(make([]byte, coalesceBytes))))
+	l.outputDue = time.Now().Add(time.Hour)
 	if now, _ := l.hasWork(); !now {
 		t.Error("much output waits")
 	}
 	if b := l.pack(); b == nil || len(b.pending) != 1 {
 		t.Fatalf("much output: %+v", b)
 	}
-	// What would crowd out the rest goes with nothing but the first of it.
+	// Large output delays no small command.
 	large := submit(output(1, 1, 2, string(make([]byte, packBytes))))
 	submit(finish(1, 1))
 	submit(finish(1, 1))
-	if b := l.pack(); b == nil || len(b.pending) != 2 || b.pending[0] != large {
+	if b := l.pack(); b == nil || len(b.pending) != 3 || b.pending[0] != large {
 		t.Fatalf("large output: %d commands", len(b.pending))
 	}
 	// The answers of output do not make the proposer wait for their callers.
@@ -117,12 +126,13 @@ func TestOutputIsBounded(t *testing.T) {
 	if err := l.submit(t.Context(), newPending(enqueue(1))); err != nil {
 		t.Error(err)
 	}
-	p := l.lazy.list[0]
+	p := l.lazy.first()
 	if a := l.abandon(p, context.Canceled); !errors.Is(a.err, context.Canceled) {
 		t.Errorf("a caller that left: %v", a.err)
 	}
+	waiting := slices.Collect(l.lazy.all())[1:]
 	l.close(ErrNotLeader)
-	for _, p := range l.lazy.list {
+	for _, p := range waiting {
 		if <-p.answered; !errors.Is(p.outcome.err, ErrNotLeader) {
 			t.Error(p.outcome.err)
 		}

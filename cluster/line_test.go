@@ -220,9 +220,8 @@ func TestLineOfARefusedBatch(t *testing.T) {
 // While the queue of urgent commands is full, a line waits; others go on.
 func TestLineWaitsForRoom(t *testing.T) {
 	l := blocked(t)
-	l.urgent.list = make([]*pending, maxUrgent)
-	for i := range l.urgent.list {
-		l.urgent.list[i] = &pending{where: isAnswered}
+	for range maxUrgent {
+		l.urgent.push(&pending{where: isAnswered})
 	}
 	x := &Line{l: l, ready: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -15,16 +15,17 @@ import (
 const (
 	// packCommands bounds a batch; each job of an enqueue counts as one.
 	packCommands = 1024
-	// packBytes bounds a batch too; a larger command goes alone.
+	// packBytes limits a batch too. See batch.takes for what may exceed both limits.
 	packBytes = 256 << 10
 	// maxQueued commands and maxQueuedBytes wait on the leader; then callers are told to come back later.
 	maxQueued      = 16_384
 	maxQueuedBytes = 64 << 20
 	// maxUrgent heartbeats, finishes, releases and cancels wait; then their callers wait for room. They are never shed.
 	maxUrgent = 65_536
-	// Output is lazy: it makes no entry of its own until the oldest of it has waited for coalesceTime or coalesceBytes wait, and
-	// rides in every entry that goes out before. So any number of streams makes at most a hundred entries per second.
-	coalesceTime  = 10 * time.Millisecond
+	// After a batch with output, more output waits for as long as that batch took, but at most maxOutputRest and only until
+	// coalesceBytes wait. It joins any batch that leaves earlier. So an idle cluster commits output immediately, and output
+	// alone keeps the log of a busy one occupied for about half of the time.
+	maxOutputRest = 10 * time.Millisecond
 	coalesceBytes = 64 << 10
 	// lazyWeight and lazyBytes are the part of an entry that riding output may take.
 	lazyWeight = packCommands / 2
@@ -55,10 +56,11 @@ type pending struct {
 	lazy     bool
 	addsJobs bool
 	claim    *logv1.Claim // nil for other commands
-	since    time.Time    // of submit; lazy commands only
 
 	// Guarded by leadership.mu from submit on.
 	where where
+	// direct: it needs no turn in its queue.
+	direct bool
 	// waits: an empty answer parks the claim.
 	waits bool
 	claimSpot
@@ -88,34 +90,6 @@ func (p *pending) describe(command *logv1.Command) {
 	p.weight, p.urgent, p.lazy, p.addsJobs = fsm.Queueing(command)
 }
 
-// queue of pending commands, first in first out. Abandoned ones are skipped when they come to the front.
-type queue struct {
-	list    []*pending
-	bytes   int
-	holders *queueHolders // nil unless the queue has been crowded since it was last empty
-}
-
-func (q *queue) push(p *pending) {
-	q.list = append(q.list, p)
-	q.bytes += p.bytes
-	if q.holders != nil {
-		q.holders.add(p, 1)
-	}
-}
-
-// pop the first; the caller has looked at list[0].
-func (q *queue) pop() {
-	q.bytes -= q.list[0].bytes
-	if q.holders != nil {
-		q.holders.add(q.list[0], -1)
-	}
-	q.list[0] = nil
-	q.list = q.list[1:]
-	if len(q.list) == 0 {
-		q.list, q.holders = nil, nil
-	}
-}
-
 // submit puts a command into its queue.
 func (l *leadership) submit(ctx context.Context, p *pending) error {
 	l.mu.Lock()
@@ -125,7 +99,7 @@ func (l *leadership) submit(ctx context.Context, p *pending) error {
 
 // admit a command into its queue. The caller holds mu, which is given up while there is no room for an urgent command.
 func (l *leadership) admit(ctx context.Context, p *pending) error {
-	for p.urgent && l.closed == nil && len(l.urgent.list) >= maxUrgent {
+	for p.urgent && l.closed == nil && l.urgent.count >= maxUrgent {
 		if l.room == nil {
 			l.room = make(chan struct{})
 		}
@@ -161,7 +135,7 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 		l.urgent.push(p)
 	case p.lazy:
 		return l.submitLazy(p)
-	case len(l.normal.list) >= maxQueued, l.normal.bytes > maxQueuedBytes:
+	case l.normal.count >= maxQueued, l.normal.bytes > maxQueuedBytes:
 		return &BusyError{RetryAfter: busyRetry}
 	default:
 		if err := l.normal.checkHeadroom(p, maxQueuedBytes); err != nil {
@@ -170,30 +144,29 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 		l.normal.push(p)
 	}
 	poke(l.work)
-	if l.want > 0 && l.queued() >= l.want {
+	if l.want > 0 && l.hasGathered() {
 		poke(l.gathered)
 	}
 	return nil
 }
 
-// submitLazy queues output. The proposer is told of the first, for its clock, and when enough waits. The caller holds mu.
+// submitLazy queues output. It wakes the proposer for the first command, and when enough is waiting. The caller holds mu.
 func (l *leadership) submitLazy(p *pending) error {
-	if l.lazy.bytes > maxLazyBytes || len(l.lazy.list) >= maxQueued {
+	if l.lazy.bytes > maxLazyBytes || l.lazy.count >= maxQueued {
 		return &BusyError{RetryAfter: busyRetry}
 	}
 	if err := l.lazy.checkHeadroom(p, maxLazyBytes); err != nil {
 		return err
 	}
-	p.since = time.Now()
 	l.lazy.push(p)
-	if len(l.lazy.list) == 1 || l.lazy.bytes >= coalesceBytes {
+	if l.lazy.count == 1 || l.lazy.bytes >= coalesceBytes {
 		poke(l.work)
 	}
 	return nil
 }
 
 // queued commands that do not wait for others. The caller holds mu.
-func (l *leadership) queued() int { return len(l.urgent.list) + len(l.normal.list) }
+func (l *leadership) queued() int { return l.urgent.count + l.normal.count }
 
 // wantQueued asks for a signal when so many commands are queued; false if they are already. wantNone takes it back.
 func (l *leadership) wantQueued(count int) bool {
@@ -204,7 +177,12 @@ func (l *leadership) wantQueued(count int) bool {
 	case <-l.gathered:
 	default:
 	}
-	return l.queued() < count
+	return !l.hasGathered()
+}
+
+// hasGathered reports whether the wanted number of commands is queued, or enough bytes to fill a batch. The caller holds mu.
+func (l *leadership) hasGathered() bool {
+	return l.queued() >= l.want || l.urgent.bytes+l.normal.bytes >= packBytes
 }
 
 // wantNone wants no signal any more, and gives the number of commands that are queued.
@@ -228,18 +206,15 @@ func (l *leadership) hasOther() bool {
 	return l.queued() > 0 || l.fires.next != nil || len(l.readers) > 0 || l.hasWakes()
 }
 
-// lazyWait is how long the oldest output may wait on for others to ride with. The caller holds mu.
+// lazyWait is how much longer output waits for a batch of its own; noTick if there is none. The caller holds mu.
 func (l *leadership) lazyWait() time.Duration {
-	for len(l.lazy.list) > 0 && l.lazy.list[0].where == isAnswered {
-		l.lazy.pop()
-	}
 	switch {
-	case len(l.lazy.list) == 0:
+	case l.lazy.first() == nil:
 		return noTick
 	case l.lazy.bytes >= coalesceBytes:
 		return 0
 	}
-	return coalesceTime - time.Since(l.lazy.list[0].since)
+	return time.Until(l.outputDue)
 }
 
 // batch is what goes into one log entry, and who waits for it.
@@ -249,14 +224,16 @@ type batch struct {
 	readers []chan read
 
 	weight, bytes int
-	riders        int // commands at the front for which nobody gathers: output, and a fire
+	riders        int  // commands at the front for which nobody gathers: output, and a fire
+	outputs       int  // those of them that are output
+	hasTurn       bool // a command that waited for its turn has joined, other than a rider
 	// coordinated: one new job of these coordinators can be claimed in this batch.
 	coordinated map[string]bool
 }
 
-// takes tells whether a command still fits; a large one goes alone, but for what rides.
+// takes reports whether a command may join. Direct commands always do, and so does one other command of any size.
 func (b *batch) takes(p *pending) bool {
-	return len(b.pending) == b.riders || b.weight+p.weight <= packCommands && b.bytes+p.bytes <= packBytes
+	return p.direct || !b.hasTurn || b.weight+p.weight <= packCommands && b.bytes+p.bytes <= packBytes
 }
 
 func (b *batch) add(p *pending) {
@@ -299,40 +276,30 @@ func (l *leadership) pack() *batch {
 // takeLazy adds output when it is due, or when something else goes out anyway. It stands before the finishes: what was given before one
 // belongs to the run. What would crowd out the rest waits until it is due; then it goes, if need be alone.
 func (l *leadership) takeLazy(b *batch, ride bool) {
-	due := l.lazyWait() <= 0
+	due, hasTurn := l.lazyWait() <= 0, false
 	if !due && !ride {
 		return
 	}
-	for len(l.lazy.list) > 0 {
-		p := l.lazy.list[0]
-		if p.where == isAnswered {
-			l.lazy.pop()
-			continue
-		}
+	for p := l.lazy.first(); p != nil; p = l.lazy.first() {
 		fits := b.weight+p.weight <= lazyWeight && b.bytes+p.bytes <= lazyBytes
-		if !fits && (len(b.pending) > 0 || !due) {
+		if !fits && (hasTurn || !due) {
 			return
 		}
+		hasTurn = hasTurn || !p.direct
 		b.add(p)
 		b.riders++
+		b.outputs++
 		l.lazy.pop()
 	}
 }
 
 func (l *leadership) takeUrgent(b *batch) {
-	for len(l.urgent.list) > 0 {
-		p := l.urgent.list[0]
-		if p.where == isAnswered {
-			l.urgent.pop()
-			continue
-		}
-		if !b.takes(p) {
-			break
-		}
+	for p := l.urgent.first(); p != nil && b.takes(p); p = l.urgent.first() {
+		b.hasTurn = b.hasTurn || !p.direct
 		b.add(p)
 		l.urgent.pop()
 	}
-	if l.room != nil && len(l.urgent.list) < maxUrgent {
+	if l.room != nil && l.urgent.count < maxUrgent {
 		close(l.room)
 		l.room = nil
 	}
@@ -341,12 +308,7 @@ func (l *leadership) takeUrgent(b *batch) {
 // takeNormal adds commands and returns claims, which go behind them. A claim for which nothing is there is parked.
 func (l *leadership) takeNormal(m *fsm.Machine, b *batch) (claims []*pending) {
 	refusal := l.node.refusal.Load()
-	for len(l.normal.list) > 0 {
-		p := l.normal.list[0]
-		if p.where == isAnswered {
-			l.normal.pop()
-			continue
-		}
+	for p := l.normal.first(); p != nil; p = l.normal.first() {
 		if refusal != nil && refuses(m, p) {
 			l.normal.pop()
 			l.node.refused.Add(1)
@@ -358,9 +320,10 @@ func (l *leadership) takeNormal(m *fsm.Machine, b *batch) (claims []*pending) {
 			l.park(m, p)
 			continue
 		}
-		if len(claims) > 0 && b.weight+p.weight > packCommands || !b.takes(p) {
+		if !b.takes(p) {
 			break
 		}
+		b.hasTurn = b.hasTurn || !p.direct
 		l.normal.pop()
 		if p.claim != nil {
 			l.fly(b, p)

@@ -258,7 +258,7 @@ func (l *leadership) takeWoken(b *batch) (claims []*pending) {
 	for len(l.woken) > 0 {
 		p := l.woken[0]
 		if p.where == isWoken {
-			if b.weight+p.weight > packCommands || !b.takes(p) {
+			if b.weight+p.weight > packCommands {
 				break
 			}
 			l.depart(b, p)

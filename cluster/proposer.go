@@ -82,10 +82,25 @@ func (l *leadership) propose() {
 			continue
 		}
 		answers, queued := l.settle(b, outcome)
+		took := time.Since(began)
+		if b.outputs > 0 {
+			l.restOutput(took)
+		}
+		if len(outcome.Outputs) > 0 {
+			only := b.outputs == len(b.pending) && len(b.readers) == 0 && len(outcome.Events) == 0
+			l.node.wire.OutputCommitted(outcome.Index, only, queued == 0)
+		}
 		if answers > 1 || queued > 0 {
-			l.gather(answers+queued, max(leastGather, min(mostGather, time.Since(began)), time.Duration(l.patience.Load())))
+			l.gather(answers+queued, max(leastGather, min(mostGather, took), time.Duration(l.patience.Load())))
 		}
 	}
+}
+
+// restOutput makes further output wait, after a batch with output that took so long.
+func (l *leadership) restOutput(took time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.outputDue = time.Now().Add(min(took, maxOutputRest))
 }
 
 // waitWork waits until there is something to propose; false when the leadership ends.

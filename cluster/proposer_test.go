@@ -89,7 +89,7 @@ func TestPackBoundsAndOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l.normal.list[0].waits = false
+	l.normal.first().waits = false
 	var got []string
 	for range 4 {
 		b := l.pack()

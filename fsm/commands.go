@@ -38,8 +38,8 @@ const (
 	late                   // runs after them
 
 	urgent urgency = iota + 1 // is proposed first, and never rejected because the leader is busy
-	normal                    // is proposed in order of arrival
-	lazy                      // waits briefly to share a log entry with other commands
+	normal                    // is proposed in its caller's turn
+	lazy                      // under load, waits briefly to share a log entry with other commands
 
 	addsJobs growth = iota + 1 // is rejected while disk space is short
 	addsNone                   // continues during a shortage

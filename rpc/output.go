@@ -55,7 +55,6 @@ func (f *fields) progress(name string, p *v1.Progress) {
 	f.check(p.GetAtMs() == 0, name+".at_ms", strconv.FormatInt(p.GetAtMs(), 10), "omit it; the cluster sets it")
 }
 
-// appendOutputCommand waits on the leader for others to share a log entry with, a few milliseconds.
 func appendOutputCommand(r *v1.AppendOutputRequest) *logv1.Command {
 	out := &logv1.Output{Session: r.GetSession(), Parts: make([]*logv1.OutputPart, len(r.GetParts()))}
 	for i, part := range r.GetParts() {

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -47,14 +48,14 @@ func TestFollowersHearOfCommits(t *testing.T) {
 						told = append(told, r)
 					}
 					mu.Unlock()
-					commits.answered(id, at, r)
+					commits.answered(id, at, r, false)
 				}
 				last := uint64(0)
 				for range c.entries {
 					r := &raft.AppendEntriesRequest{Term: term, PrevLogEntry: last, PrevLogTerm: term, LeaderCommitIndex: last}
 					last++
 					r.Entries = []*raft.Log{{Index: last, Term: term}}
-					commits.answered("b", "at b", r)
+					commits.answered("b", "at b", r, false)
 					time.Sleep(3 * time.Millisecond)
 				}
 				mu.Lock()
@@ -76,6 +77,44 @@ func TestFollowersHearOfCommits(t *testing.T) {
 				for _, r := range told {
 					if r.Term != term || r.PrevLogEntry != last || r.PrevLogTerm != term || len(r.Entries) > 0 || r.LeaderCommitIndex != last {
 						t.Errorf("told: %+v", r)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestReadersOfOutputHearFirst: only a follower that has readers is told of output without a delay.
+func TestReadersOfOutputHearFirst(t *testing.T) {
+	for name, c := range map[string]struct {
+		readers, output, only, last bool
+		want                        time.Duration
+	}{
+		"readers":                    {true, true, true, true, 0},
+		"readers and other commands": {true, true, false, true, 0},
+		"another entry follows":      {true, true, true, false, commitDelay},
+		"readers without output":     {true, false, false, true, commitDelay},
+		"no readers":                 {false, true, true, true, outputDelay},
+		"no readers, other commands": {false, true, false, true, commitDelay},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inGroup(t, 3, func(g *group) {
+				leader := g.leader()
+				follower := g.members[(slices.Index(g.members, leader)+1)%3]
+				follower.readers.Store(c.readers)
+				for range 3 {
+					began, entry := time.Now(), leader.Apply([]byte("x"), 0)
+					if err := entry.Error(); err != nil {
+						g.t.Fatal(err)
+					}
+					if c.output {
+						leader.wire.OutputCommitted(entry.Index(), c.only, c.last)
+					}
+					for synctest.Wait(); follower.CommitIndex() < entry.Index(); synctest.Wait() {
+						time.Sleep(time.Millisecond)
+					}
+					if took := time.Since(began); took != c.want {
+						g.t.Errorf("the follower learned of the commit after %v, want %v", took, c.want)
 					}
 				}
 			})

@@ -33,6 +33,7 @@ type group struct {
 type member struct {
 	name       string
 	ineligible atomic.Bool
+	readers    atomic.Bool
 	writeTime  atomic.Int64 // nanoseconds
 	store      *raft.InmemStore
 
@@ -94,7 +95,8 @@ func (g *group) start(m *member) {
 	listener := newHanded(address(m.server().Address))
 	wire, err := Open(Config{
 		Listener: listener, Logger: hclog.NewNullLogger(), Eligible: func() bool { return !m.ineligible.Load() },
-		Dial: func(to string, _ time.Duration) (net.Conn, error) { return g.dial(m.name, to[:len(to)-2]) },
+		HasReaders: m.readers.Load,
+		Dial:       func(to string, _ time.Duration) (net.Conn, error) { return g.dial(m.name, to[:len(to)-2]) },
 		Self: &Self{
 			ID: m.name, ClusterID: func() string { return "" }, Fresh: func() bool { return false }, Receive: func(Hello) *StrangerError { return nil },
 		},

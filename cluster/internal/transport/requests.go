@@ -144,8 +144,11 @@ func (t *Transport) handle(rpc raft.RPC) {
 		}
 	}
 	if r, ok := t.ask(rpc.Command, rpc.Reader); ok {
-		if answer, _ := r.Response.(*raft.AppendEntriesResponse); reachesEnd && answer != nil && answer.Success {
-			t.discarded.caughtUp()
+		if answer, _ := r.Response.(*raft.AppendEntriesResponse); answer != nil && answer.Success {
+			t.markReaders(answer)
+			if reachesEnd {
+				t.discarded.caughtUp()
+			}
 		}
 		rpc.RespChan <- r // It has room for one.
 	}

@@ -54,6 +54,7 @@ type Transport struct {
 	heartbeats heartbeats
 	replicas   replicas
 	early      earlyElections
+	hasReaders func() bool
 	discarded  *discarded // nil: the log is known to be complete
 
 	mu      sync.Mutex
@@ -90,6 +91,8 @@ type Config struct {
 	Logger hclog.Logger
 	// Eligible reports whether this node's disk and clock allow it to lead; nil: they do.
 	Eligible func() bool
+	// HasReaders reports whether clients are waiting for output at this node; nil: they never are.
+	HasReaders func() bool
 	// Listener and Dial replace TCP, for simulations.
 	Listener net.Listener
 	Dial     func(address string, timeout time.Duration) (net.Conn, error)
@@ -133,7 +136,7 @@ func Open(c Config) (*Transport, error) {
 		}),
 		silences: silences{log: c.Logger},
 		reached:  make(map[raft.ServerID]Contact),
-		logger:   c.Logger,
+		logger:   c.Logger, hasReaders: c.HasReaders,
 		replicas: replicas{of: make(map[raft.ServerID]*replica)},
 		early:    earlyElections{eligible: c.Eligible, start: make(chan tenure)},
 	}
@@ -210,7 +213,7 @@ func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, requ
 	}
 	t.reached[id] = known
 	if answer.Success {
-		t.commits.answered(id, target, request)
+		t.commits.answered(id, target, request, answer.NoRetryBackoff) // see markReaders
 	}
 	return nil
 }

@@ -1,0 +1,156 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+var zeroPayload = make([]byte, 1<<20)
+
+// upload is an enqueue of one job. Session 0 is none.
+func upload(key string, session uint64, user string, size int) *logv1.Command {
+	c := enqueue(1)
+	job := c.GetEnqueue().GetJobs()[0]
+	c.By, job.User, job.Payload = key, user, zeroPayload[:size]
+	if session != 0 {
+		c.Repeat = &logv1.Repeat{Session: session, Number: 1}
+	}
+	return c
+}
+
+func submitted(t *testing.T, l *leadership, c *logv1.Command) *pending {
+	t.Helper()
+	p := newPending(c)
+	if err := l.submit(t.Context(), p); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// TestSmallCommandsPassLargeOnes: whatever another caller has queued, a small command is in the next batch.
+func TestSmallCommandsPassLargeOnes(t *testing.T) {
+	result := finish(7, 1)
+	result.GetFinish().Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: zeroPayload}}
+	for name, flood := range map[string]*logv1.Command{
+		"another key":     upload("b", 0, "u", 1<<20),
+		"another session": upload("a", 7, "u", 1<<20),
+		"another user":    upload("a", 0, "v", 1<<20),
+		"many jobs":       sentBy("b", enqueue(1000)),
+		"small jobs":      upload("b", 0, "u", 7<<10),
+		"results":         result,
+		"output":          output(7, 1, 0, string(zeroPayload[:100<<10])),
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := blocked(t)
+			for range min(30<<20/newPending(flood).cost(), 100) {
+				submitted(t, l, flood)
+			}
+			for range 2 {
+				small := []*pending{submitted(t, l, upload("a", 0, "u", 256)), submitted(t, l, finish(8, 1)), submitted(t, l, output(8, 1, 0, "x"))}
+				b := l.pack()
+				for _, p := range small {
+					if !slices.Contains(b.pending, p) {
+						t.Fatalf("%T is not in the next batch", p.command.GetOp())
+					}
+				}
+				if !slices.ContainsFunc(b.pending, func(p *pending) bool { return p.command == flood }) {
+					t.Fatal("the large commands make no progress")
+				}
+				if b.bytes > packBytes+1<<20 {
+					t.Fatalf("the batch has %d bytes", b.bytes)
+				}
+			}
+		})
+	}
+}
+
+// TestKeysShareByBytes: busy API keys get the same bytes, however large their commands and however many their sessions are.
+func TestKeysShareByBytes(t *testing.T) {
+	var q queue
+	for key, c := range map[string]struct{ sessions, size int }{"a": {1, 1 << 20}, "b": {16, 256 << 10}, "c": {3, 10 << 10}} {
+		for session := range uint64(c.sessions) {
+			for range 2 {
+				q.push(newPending(upload(key, session+1, "u", c.size)))
+			}
+		}
+	}
+	const total = 600 << 20
+	got := make(map[string]int)
+	for sum := 0; sum < total; {
+		p := q.first()
+		q.pop()
+		q.push(p)
+		got[p.command.GetBy()] += p.bytes
+		sum += p.bytes
+	}
+	for _, key := range []string{"a", "b", "c"} {
+		if share := float64(got[key]) / total; share < 0.32 || share > 0.35 {
+			t.Errorf("key %s got %.3f of the bytes, want a third", key, share)
+		}
+	}
+}
+
+// TestPromptPassesUploads: a command waits in proportion to its own size, not for a round of all callers.
+func TestPromptPassesUploads(t *testing.T) {
+	var q queue
+	for session := range uint64(16) {
+		q.push(newPending(upload("", session+1, "u", 256<<10)))
+	}
+	next := func() *pending {
+		p := q.first()
+		q.pop()
+		return p
+	}
+	for range 100 {
+		q.push(next())
+		prompt := newPending(upload("", 99, "v", 16<<10))
+		q.push(prompt)
+		for passed := 0; q.first() != prompt; passed++ {
+			if q.push(next()); passed == 2 {
+				t.Fatal("a prompt of 16 KiB waits for more than two uploads of 256 KiB")
+			}
+		}
+		next()
+	}
+}
+
+// TestQueueKeepsEachCallersOrder: every command that is not abandoned leaves once, after its caller's earlier ones.
+func TestQueueKeepsEachCallersOrder(t *testing.T) {
+	seed := testenv.Seed(t)
+	rng := rand.New(rand.NewPCG(seed, 0))
+	var q queue
+	want := make(map[string][]*pending)
+	nameOf := func(c *logv1.Command) string {
+		if session := c.GetRepeat().GetSession(); session != 0 {
+			return fmt.Sprint(c.GetBy(), session)
+		}
+		return c.GetBy() + c.GetEnqueue().GetJobs()[0].GetUser()
+	}
+	for step := 0; step < 20_000 || q.count > 0; step++ {
+		if step < 20_000 && rng.IntN(10) < 3+step/500%2*4 {
+			p := newPending(upload(fmt.Sprint("k", rng.IntN(3)), rng.Uint64N(3), fmt.Sprint("u", rng.IntN(2)), rng.IntN(1<<20)>>rng.IntN(16)))
+			if q.push(p); rng.IntN(10) == 0 {
+				p.where = isAnswered
+			} else {
+				want[nameOf(p.command)] = append(want[nameOf(p.command)], p)
+			}
+		} else if p := q.first(); p != nil {
+			name := nameOf(p.command)
+			if len(want[name]) == 0 || want[name][0] != p {
+				t.Fatalf("seed %d, step %d: a command of %s is out of order", seed, step, name)
+			}
+			want[name] = want[name][1:]
+			q.pop()
+		}
+	}
+	for name, left := range want {
+		if len(left) > 0 {
+			t.Errorf("seed %d: %d commands of %s were lost", seed, len(left), name)
+		}
+	}
+}
