@@ -204,6 +204,12 @@ func (o *output) flush() {
 	}
 }
 
+// urgent reports whether the text must not wait for appendGap: its interval is shorter, or it fills a
+// call, so that the handler may be blocked.
+func (o *output) urgent() bool {
+	return len(o.kept) > 0 && o.interval < appendGap || len(o.kept) >= appendBytes
+}
+
 // report keeps the latest progress.
 func (o *output) report(fraction float64, message string) {
 	if math.IsNaN(fraction) {
@@ -378,6 +384,8 @@ const (
 	// appendParts and appendBytes of output in one call.
 	appendParts = 1024
 	appendBytes = 256 << 10
+	// appendGap is the minimum time between the starts of two calls, unless the second is urgent.
+	appendGap = 10 * time.Millisecond
 	// minAppendBytes is the size down to which calls shrink if a proxy rejects them as too large.
 	minAppendBytes = 1 << 10
 	// appendPatience is how long calls can be rejected for another reason before their output is given up.
@@ -387,18 +395,20 @@ const (
 	appendPauseMost  = 5 * time.Second
 )
 
-// sender sends the output and progress of all runs of one session. It batches by load: when no call
-// is in flight it sends immediately, and whatever becomes ready during a call shares the next one. A
-// busy cluster responds later, which makes the batches larger.
+// sender sends the output and progress of all runs of one session. One call is in flight at a time,
+// and whatever becomes ready meanwhile shares the next one. That starts appendGap after the previous
+// one at the earliest, unless an output is urgent.
 //
 // A call is retried unchanged until it gets a response, which is safe because every part has its
 // offset. The sender has its own goroutine, so that heartbeats and outcomes never wait for it.
 type sender struct {
 	session *workerSession
-	poke    chan struct{} // the queue has grown
+	poke    chan struct{} // the queue is no longer empty, or has become urgent
 
-	mu    sync.Mutex
-	queue []*output // the outputs that have something ready, oldest first
+	mu       sync.Mutex
+	queue    []*output // the outputs that have something ready, oldest first
+	urgent   bool      // an urgent output was queued since the queue was last empty
+	nextCall time.Time // the end of the current appendGap
 
 	// The sender's goroutine owns the rest. maxBytes of one call: minAppendBytes <= maxBytes <= appendBytes.
 	maxBytes int
@@ -418,9 +428,15 @@ func newSender(l *workerSession) *sender {
 
 // enqueue puts an output with a ready part in the queue. s.mu is held, as for all below that do not say otherwise.
 func (s *sender) enqueue(o *output) {
+	if len(s.queue) == 0 {
+		poke(s.poke)
+	}
 	if !o.queued {
 		o.queued = true
 		s.queue = append(s.queue, o)
+	}
+	if !s.urgent && o.urgent() {
+		s.urgent = true
 		poke(s.poke)
 	}
 }
@@ -428,13 +444,19 @@ func (s *sender) enqueue(o *output) {
 // run sends until ctx ends. s.mu is not held.
 func (s *sender) run(ctx context.Context) {
 	var flights []flight
-	pause := time.Duration(0)
+	var pause, wait time.Duration
+	gap := time.NewTimer(appendGap)
+	defer gap.Stop()
 	for ctx.Err() == nil {
 		clear(flights)
-		flights = s.gather(flights[:0])
+		flights, wait = s.gather(flights[:0])
 		switch {
 		case len(flights) == 0:
+			if wait > 0 {
+				gap.Reset(wait)
+			}
 			select {
+			case <-gap.C:
 			case <-s.poke:
 			case <-ctx.Done():
 			}
@@ -447,11 +469,15 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// gather moves as much from the queue to flights as fits into one call. s.mu is not held.
-func (s *sender) gather(flights []flight) []flight {
+// gather moves as much from the queue to flights as fits into one call, or returns how long the queue
+// has to wait. s.mu is not held.
+func (s *sender) gather(flights []flight) ([]flight, time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
+	if len(s.queue) > 0 && !s.urgent && now.Before(s.nextCall) {
+		return flights, s.nextCall.Sub(now)
+	}
 	room := s.maxBytes
 	for len(s.queue) > 0 && len(flights) < min(appendParts, s.maxBytes/smallCall) && room > 0 {
 		o := s.queue[0]
@@ -471,7 +497,11 @@ func (s *sender) gather(flights []flight) []flight {
 			break
 		}
 	}
-	return flights
+	s.urgent = s.urgent && len(s.queue) > 0
+	if len(flights) > 0 {
+		s.nextCall = now.Add(appendGap)
+	}
+	return flights, 0
 }
 
 // dead ends an output that nobody wants any more.

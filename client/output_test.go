@@ -650,22 +650,42 @@ func TestManyStreams(t *testing.T) {
 	})
 }
 
-// TestIdleWorkerSendsImmediately: with no call in flight, ready text does not wait, however recent
-// the last call was.
-func TestIdleWorkerSendsImmediately(t *testing.T) {
+// TestOutputGap: runs with the default interval share one call per appendGap, and do not delay a run
+// with the interval 0 or a full buffer.
+func TestOutputGap(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		const tokens, gap = 20, 200 * time.Microsecond
-		w.start("a:1", func(_ context.Context, job *RawJob) ([]byte, error) {
-			for range tokens {
-				write(t, job.Output(), ".")
-				time.Sleep(gap)
+		const runs, step = 50, time.Millisecond
+		var jobs []*RawJob
+		var ids []JobID
+		w.start(fmt.Sprint("a:", runs), func(ctx context.Context, job *RawJob) ([]byte, error) {
+			jobs = append(jobs, job)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}, Grace(0))
+		for range runs {
+			ids = append(ids, w.enqueue("a"))
+		}
+		for _, job := range jobs {
+			write(t, job.Output(), ".")
+			advance(step)
+		}
+		if calls, want := len(w.requests("AppendOutput")), int(runs*step/appendGap)+1; calls != want {
+			t.Errorf("%d calls, want %d", calls, want)
+		}
+		for _, id := range ids {
+			w.wantOutput(id, ".")
+		}
+
+		wantErr(t, jobs[0].SetOutputInterval(0), nil)
+		for i, text := range []string{"a", strings.Repeat("a", appendBytes)} {
+			write(t, jobs[2].Output(), ".")
+			synctest.Wait()
+			w.wantOutput(ids[2], strings.Repeat(".", i+1))
+			write(t, jobs[i].Output(), text)
+			synctest.Wait()
+			if !strings.HasPrefix(w.output(ids[i]), ".a") {
+				t.Errorf("urgent text of %d bytes waits", len(text))
 			}
-			return nil, nil
-		})
-		id := w.enqueue("a")
-		for i := range tokens {
-			w.wantOutput(id, strings.Repeat(".", i+1))
-			advance(gap)
 		}
 	})
 }

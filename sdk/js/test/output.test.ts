@@ -75,6 +75,27 @@ test("an idle worker sends immediately, and writes during a call share the next 
   assert.deepEqual(calls, [["a"], ["xy", "b"]]);
 });
 
+test("only urgent text is sent within the gap", async (t) => {
+  const { calls, write, respond, advance } = sending(t);
+  for (let run = 0; run < 50; run++) {
+    await write(String(run), ".");
+    await respond();
+    await advance(1);
+  }
+  await respond();
+  const parts = calls.map((call) => call.length);
+  assert.deepEqual(parts, [1, 9, 10, 10, 10, 10]);
+  for (const [text, ms] of [["a", 0] as const, ["a".repeat(256 << 10), 250] as const]) {
+    calls.length = 0;
+    await write("1", ".");
+    assert.equal(calls.length, 0);
+    await write("2", text, ms);
+    const starts = calls[0]?.map((part) => part[0]);
+    assert.deepEqual(starts, [".", "a"]);
+    await respond();
+  }
+});
+
 test("text keeps its earliest deadline", async (t) => {
   const { calls, write, respond, advance } = sending(t);
   await write("1", "a", 60_000);

@@ -36,6 +36,7 @@ MIN_APPEND = 256  # bytes in one call, when a proxy rejects larger ones
 PART = 100  # bytes that a part takes without its data and report
 PATIENCE = 60.0  # seconds for which rejected output is sent again
 PARTS = 1024  # in one call
+GAP = 0.01  # seconds between the starts of two calls, unless the second is urgent
 PROGRESS_GAP = 0.25  # seconds between two reports of one run
 MESSAGE = 1 << 10  # bytes of a report's words
 _RETURNED = RuntimeError("the job's output is closed because the handler has returned")
@@ -113,6 +114,10 @@ class Output:
         self.ready = len(self.kept)
         if self.ready:
             self._sender.enqueue(self)
+
+    def urgent(self) -> bool:
+        """Return whether the text must not wait for GAP: its interval is shorter, or it fills a call, so the handler may be blocked."""
+        return (bool(self.kept) and self._interval < GAP) or len(self.kept) >= APPEND
 
     def crowded(self) -> bool:
         """Return whether ``room`` would wait."""
@@ -248,10 +253,10 @@ class Output:
 
 
 class Sender:
-    """Sends the output of all runs of a session, and batches it by load.
+    """Sends the output of all runs of a session.
 
-    When no call is in flight it sends immediately, and whatever becomes ready during a call shares the next one. Each part
-    has its offset, so a call is safe to retry.
+    One call is in flight at a time, and whatever becomes ready meanwhile shares the next one. That starts GAP after the
+    previous one at the earliest, unless an output is urgent. Each part has its offset, so a call is safe to retry.
     """
 
     def __init__(self, session: Session) -> None:
@@ -259,6 +264,8 @@ class Sender:
         self.changed = threading.Condition(threading.RLock())
         self.queue: OrderedDict[Output, None] = OrderedDict()  # the outputs that have something ready, oldest first
         self._timers: list[_Timer] = []  # a heap
+        self._urgent = False  # an urgent output was queued since the queue was last empty
+        self._next_call = -math.inf  # the end of the current GAP
         self.over = False
         self._max_bytes = APPEND
         self._rejected_since = 0.0
@@ -274,6 +281,9 @@ class Sender:
         if not self.queue:
             self.changed.notify_all()
         self.queue[output] = None
+        if not self._urgent and output.urgent():
+            self._urgent = True
+            self.changed.notify_all()
 
     def add_timer(self, timer: _Timer) -> None:
         """Start a timer. The caller holds the lock."""
@@ -313,6 +323,9 @@ class Sender:
                 while self._timers and self._timers[0].at <= now:
                     if expired := heapq.heappop(self._timers).output:
                         expired.expire(now)
+                if self.queue and not self._urgent and now < self._next_call:
+                    self.changed.wait(min(self._next_call, self._timers[0].at if self._timers else math.inf) - now)
+                    continue
                 flights: list[tuple[Output, dict[str, Any]]] = []
                 while self.queue and len(flights) < PARTS and room > 0:
                     output, _ = self.queue.popitem(last=False)
@@ -322,7 +335,9 @@ class Sender:
                     part = output.part(room, now)
                     flights.append((output, part))
                     room -= _size(part)
+                self._urgent = self._urgent and bool(self.queue)
                 if flights:
+                    self._next_call = now + GAP
                     return flights
                 self.changed.wait(self._timers[0].at - now if self._timers else None)
         return None

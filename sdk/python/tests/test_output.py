@@ -112,6 +112,30 @@ class SenderTest(unittest.TestCase):
         visited.assert_not_called()
         self.sender.session.scope_sleep.assert_not_called()
 
+    def test_only_urgent_text_is_sent_within_the_gap(self):
+        def sent():
+            """Return the calls once the sender sleeps, having seen all writes."""
+            return until(lambda: self.sender.changed._waiters) and self.calls
+
+        # No timeout ends a wait, so the sender runs only when it is notified.
+        wait = self.sender.changed.wait
+        self.sender.changed.wait = lambda _: wait()
+        self.answer.release(100)
+        for _ in range(50):
+            self.output(0.25).write(b".", True)
+            sent()
+        self.assertEqual(self.calls, [[b"."]])
+        with self.sender.changed:
+            self.now = _output.GAP
+            self.sender.changed.notify_all()
+        self.assertEqual(sent()[1:], [[b"."] * 49])
+        for interval, data in ((0, b"a"), (0.25, b"a" * _output.APPEND)):
+            self.calls.clear()
+            self.output(0.25).write(b".", True)
+            self.assertEqual(sent(), [])
+            self.output(interval).write(data, True)
+            self.assertEqual([part[:1] for part in sent()[0]], [b".", b"a"])
+
     def test_text_keeps_its_earliest_deadline(self):
         output = self.output(60)
         for interval, data in ((60, b"a"), (0.01, b"b"), (60, b"c")):

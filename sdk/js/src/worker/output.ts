@@ -15,6 +15,8 @@ const maxParts = 1024,
 const minPart = 256;
 /** patienceMs is how long output is sent again when whole calls are rejected. */
 const patienceMs = 60_000;
+/** gapMs is the minimum time between the starts of two calls, unless the second is urgent. */
+const gapMs = 10;
 /** takenStep bytes are acknowledged before the main thread is told. It needs that only for backpressure. */
 const takenStep = 4 << 10;
 /** minBuffer bytes are allocated at least, so that tokens share an allocation. */
@@ -27,6 +29,8 @@ export class Output {
   kept: Buffer = Buffer.alloc(0);
   ready = 0;
   dueAt = 0;
+  /** intervalMs is the output interval of the latest write. */
+  intervalMs = flushMs;
   progress: { fraction: number; message: string } | undefined;
   progressAt = 0;
   over = false;
@@ -46,6 +50,7 @@ export class Output {
 
   write(data: Uint8Array, now: number, intervalMs: number): void {
     if (this.over || data.length === 0) return;
+    this.intervalMs = intervalMs;
     if (this.ready === this.kept.length || now + intervalMs < this.dueAt) this.dueAt = now + intervalMs;
     const length = this.kept.length + data.length;
     if (data.length > this.spare.length) {
@@ -61,6 +66,14 @@ export class Output {
       data.some((byte) => marks.has(byte))
     )
       this.ready = this.kept.length;
+  }
+
+  /**
+   * urgent reports whether the text must not wait for gapMs: its interval is shorter, or it fills a
+   * call, so that the handler may be blocked.
+   */
+  urgent(): boolean {
+    return (this.kept.length > 0 && this.intervalMs < gapMs) || this.kept.length >= maxPart;
   }
 
   /** wait is how long until a part is ready; Infinity: nothing waits. */
@@ -124,14 +137,16 @@ export interface Answer {
 }
 
 /**
- * Sender sends the output and progress of all runs, and batches them by load. When no call is in
- * flight it sends immediately, and whatever becomes ready during a call shares the next one. Each
- * part has its offset, so a call is safe to retry.
+ * Sender sends the output and progress of all runs. One call is in flight at a time, and whatever
+ * becomes ready meanwhile shares the next one. That starts gapMs after the previous one at the
+ * earliest, unless an output is urgent. Each part has its offset, so a call is safe to retry.
  */
 export class Sender {
   private readonly outputs = new Map<string, Output>();
   /** queue has the outputs that have something ready, oldest first. */
   private readonly queue = new Set<Output>();
+  /** urgent is true if an urgent output was queued since the queue was last empty. */
+  private urgent = false;
   private poke: (() => void) | undefined;
   /** room is the size of one call. It shrinks to fit a proxy's limit. */
   private room = maxPart;
@@ -202,15 +217,20 @@ export class Sender {
   }
 
   async run(): Promise<void> {
-    let pause = 0;
+    let pause = 0,
+      nextCall = 0;
     while (!this.o.signal.aborted) {
       const now = performance.now(),
-        sent = this.gather(now);
+        early = this.queue.size > 0 && !this.urgent && now < nextCall,
+        sent = early ? [] : this.gather(now);
       if (sent.length === 0) {
+        const gap = early ? setTimeout(() => this.poke?.(), Math.ceil(nextCall - now)) : undefined;
         await new Promise<void>((resolve) => (this.poke = resolve));
+        clearTimeout(gap);
         this.poke = undefined;
         continue;
       }
+      nextCall = now + gapMs;
       const good = await this.deliver(sent, now),
         answered = performance.now();
       for (const { output } of sent) this.schedule(output, answered);
@@ -226,8 +246,9 @@ export class Sender {
   private schedule(output: Output, now: number): void {
     const wait = output.wait(now);
     if (wait === 0) {
+      this.urgent ||= output.urgent();
+      if (this.urgent || this.queue.size === 0) this.poke?.();
       this.queue.add(output);
-      this.poke?.();
     } else if (now + wait < output.timerAt - 1 && !this.o.signal.aborted) {
       // Timers count whole milliseconds, so a smaller gain is not worth a new one.
       clearTimeout(output.timer);
@@ -251,6 +272,7 @@ export class Sender {
       room -= (part["data"] as string).length + 100 + (output.progress?.message.length ?? 0);
       sent.push({ output, part });
     }
+    this.urgent &&= this.queue.size > 0;
     return sent;
   }
 
