@@ -108,7 +108,7 @@ func (m *Machine) run(c *logv1.Command) claimPart {
 		return done
 	}
 	r := c.GetRepeat()
-	hash := m.commandHash(c)
+	hash := m.requestHash(c)
 	if stored, refusal := m.repeated(r, &hash); refusal != nil {
 		return m.refused(refusal)
 	} else if stored != nil {

@@ -120,7 +120,7 @@
 //	   prefixes; a lost attempt sets the job's error; retries in place, repairs, positions and
 //	   callbacks; a batch ends with its tree; kept prerequisites; a debounced duplicate replaces the
 //	   options, and a new debounced job supersedes the previous one; checkpoints, children, signals
-//	   and suspension; reported costs are kept
+//	   and suspension; reported costs are kept; large payloads are hashed by their checksum
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A
