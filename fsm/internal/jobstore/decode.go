@@ -148,35 +148,32 @@ func (r *BatchReader) command(data []byte) *logv1.Command {
 }
 
 func readRepeat(data []byte, into *logv1.Repeat) bool {
-	f := fieldReader{data: data}
-	for f.next() {
-		switch f.tag {
-		case 1<<3 | varintField:
-			into.Session = f.number
-		case 2<<3 | varintField:
-			into.Number = f.number
-		case 3<<3 | varintField:
-			into.Lowest = f.number
-		default:
-			f.odd = true
-		}
-	}
-	return !f.odd
+	var fields [3]uint64
+	ok := readNumbers(data, fields[:])
+	into.Session, into.Number, into.Lowest = fields[0], fields[1], fields[2]
+	return ok
 }
 
 func readClaim(data []byte, into *logv1.Claim) bool {
-	f := fieldReader{data: data}
-	for f.next() {
-		switch f.tag {
-		case 1<<3 | varintField:
-			into.Session = f.number
-		case 2<<3 | varintField:
-			into.Lane = uint32(f.number)
-		default:
-			f.odd = true
+	var fields [2]uint64
+	ok := readNumbers(data, fields[:])
+	into.Session, into.Lane = fields[0], uint32(fields[1])
+	return ok
+}
+
+// readNumbers reads a message whose fields are varints, numbered from 1. It returns false if the
+// message has anything else, or has them out of order.
+func readNumbers(data []byte, fields []uint64) bool {
+	for i := range fields {
+		if len(data) > 0 && uint64(data[0]) == uint64(i+1)<<3|varintField {
+			n, size := protowire.ConsumeVarint(data[1:])
+			if size < 0 {
+				return false
+			}
+			fields[i], data = n, data[1+size:]
 		}
 	}
-	return !f.odd
+	return len(data) == 0
 }
 
 // readFinish of a job that succeeded.

@@ -4,15 +4,17 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// An encoded record is: its length (4 bytes), a bit for each field that it has (4 bytes), state and
-// rounding in one byte, kind, queue, then the fields in the order of these constants. Fields that are zero are left out. For names
-// see appendName. This form never leaves the process: a snapshot holds protobuf.
+// An encoded record has its length (2 bytes, unused in a long record), a bit for each field that is
+// not zero (4 bytes), the state and rounding (1 byte), the kind, the queue, and then those fields in
+// the order of these constants. Times and places are relative to those of the page's first job.
+// For names see appendName. This form never leaves the process: a snapshot holds protobuf.
 const (
 	hasUser = iota
 	hasPriority
@@ -58,7 +60,7 @@ const (
 )
 
 const (
-	recordHead = 8
+	recordHead = 6
 	stateBits  = 4
 )
 
@@ -73,6 +75,14 @@ func (w *recordWriter) number(field int, n uint64) {
 	if n != 0 {
 		w.has |= 1 << field
 		w.data = binary.AppendUvarint(w.data, n)
+	}
+}
+
+// near appends an optional time as its distance from a base.
+func (w *recordWriter) near(field int, n, base int64) {
+	if n != 0 {
+		w.has |= 1 << field
+		w.data = binary.AppendVarint(w.data, n-base)
 	}
 }
 
@@ -131,10 +141,10 @@ func (p *jobPage) encode(data []byte, r *Record) []byte {
 	w.number(hasAttempt, uint64(uint32(j.Attempt)))
 	w.number(hasCharged, uint64(uint32(j.Charged)))
 	w.number(hasMaxAttempts, uint64(uint32(j.MaxAttempts)))
-	w.number(hasEnqueued, uint64(j.EnqueuedMs))
-	w.number(hasDue, uint64(j.DueMs))
-	w.number(hasStarted, uint64(j.StartedMs))
-	w.number(hasFinished, uint64(j.FinishedMs))
+	w.number(hasEnqueued, protowire.EncodeZigZag(j.EnqueuedMs-p.baseMs))
+	w.near(hasDue, j.DueMs, p.baseMs)
+	w.near(hasStarted, j.StartedMs, p.baseMs)
+	w.near(hasFinished, j.FinishedMs, p.baseMs)
 	w.number(hasFence, j.Fence)
 	w.name(hasWorker, j.Worker)
 	w.number(hasLane, uint64(j.Lane))
@@ -144,22 +154,22 @@ func (p *jobPage) encode(data []byte, r *Record) []byte {
 	}
 	w.number(hasRetryOf, j.RetryOf)
 	w.number(hasRetriedAs, j.RetriedAs)
-	w.number(hasPlace, j.Place)
+	w.number(hasPlace, protowire.EncodeZigZag(int64(j.Place-j.Id-p.placeLead)))
 	if j.PlacedMs != j.EnqueuedMs {
-		w.number(hasPlaced, uint64(j.PlacedMs))
+		w.near(hasPlaced, j.PlacedMs, p.baseMs)
 	}
 	w.name(hasCoordinator, j.Coordinator)
-	w.number(hasFirstDue, uint64(j.FirstDueMs))
+	w.near(hasFirstDue, j.FirstDueMs, p.baseMs)
 	w.schedule(j)
 	w.name(hasBy, j.By)
 	w.name(hasCancelledBy, j.CancelledBy)
-	w.number(hasStartBy, uint64(j.StartByMs))
+	w.near(hasStartBy, j.StartByMs, p.baseMs)
 	w.labels(j.Labels)
 	w.bytes(hasSteps, r.Steps)
-	w.finish(r.Finish)
+	w.finish(r.Finish, j.Fence)
 	w.others(r)
-	binary.LittleEndian.PutUint32(w.data[start:], uint32(len(w.data)-start))
-	binary.LittleEndian.PutUint32(w.data[start+4:], w.has)
+	binary.LittleEndian.PutUint16(w.data[start:], uint16(len(w.data)-start))
+	binary.LittleEndian.PutUint32(w.data[start+2:], w.has)
 	return w.data
 }
 
@@ -195,7 +205,7 @@ func plainLabels(list []*logv1.Label) bool {
 	return true
 }
 
-func (w *recordWriter) finish(f *logv1.FinishRecord) {
+func (w *recordWriter) finish(f *logv1.FinishRecord, jobFence uint64) {
 	if f == nil {
 		return
 	}
@@ -204,7 +214,7 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 	if f.GetCancelled() {
 		state |= 1
 	}
-	w.data = binary.AppendUvarint(binary.AppendUvarint(w.data, f.GetFence()), state)
+	w.data = binary.AppendUvarint(binary.AppendUvarint(w.data, f.GetFence()^jobFence), state)
 	w.data = append(binary.AppendUvarint(w.data, uint64(len(f.GetHash()))), f.GetHash()...)
 }
 
@@ -256,17 +266,19 @@ func (w *recordWriter) message(at int, bit byte, m proto.Message) {
 type recordReader struct {
 	page *jobPage
 	data []byte
+	at   int // the next byte to read
 	has  uint32
 }
 
-func (r *recordReader) next() uint64 {
-	if b := r.data[0]; b < 0x80 {
-		r.data = r.data[1:]
-		return uint64(b)
+// next reads a varint. This package wrote it, so it is valid.
+func (r *recordReader) next() (n uint64) {
+	for shift := 0; ; shift += 7 {
+		b := r.data[r.at]
+		r.at++
+		if n |= uint64(b&0x7f) << (shift & 63); b < 0x80 {
+			return n
+		}
 	}
-	n, size := binary.Uvarint(r.data)
-	r.data = r.data[size:]
-	return n
 }
 
 func (r *recordReader) is(field int) bool { return r.has>>field&1 != 0 }
@@ -277,6 +289,15 @@ func (r *recordReader) number(field int) uint64 {
 	}
 	return r.next()
 }
+
+func (r *recordReader) near(field int, base int64) int64 {
+	if !r.is(field) {
+		return 0
+	}
+	return r.nextNear(base)
+}
+
+func (r *recordReader) nextNear(base int64) int64 { return base + protowire.DecodeZigZag(r.next()) }
 
 func (r *recordReader) name(field int) string {
 	if !r.is(field) {
@@ -290,9 +311,7 @@ func (r *recordReader) nextName() string {
 	if n < maxPageNames {
 		return r.page.names[n]
 	}
-	name := string(r.data[:n-maxPageNames])
-	r.data = r.data[len(name):]
-	return name
+	return string(r.skip(int(n - maxPageNames)))
 }
 
 // bytes returns a part of the page's data.
@@ -303,11 +322,11 @@ func (r *recordReader) bytes(field int) []byte {
 	return r.take()
 }
 
-func (r *recordReader) take() []byte {
-	n := r.next()
-	data := r.data[:n:n]
-	r.data = r.data[n:]
-	return data
+func (r *recordReader) take() []byte { return r.skip(int(r.next())) }
+
+func (r *recordReader) skip(size int) []byte {
+	r.at += size
+	return r.data[r.at-size : r.at : r.at]
 }
 
 // kindOf returns the kind of the job with whose record data begins.
@@ -317,9 +336,10 @@ func (p *jobPage) kindOf(data []byte) string {
 	return r.nextName()
 }
 
-// decode reads the record with which data begins. It overwrites every field but the id.
-func (p *jobPage) decode(data []byte, into *Record) {
-	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[4:])}
+// decode reads the record with which data begins. It overwrites every field but the id,
+// which must be set. finish is optional room for the job's last finish.
+func (p *jobPage) decode(data []byte, into *Record, finish *logv1.FinishRecord) {
+	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[2:])}
 	j := into.Job
 	state := r.next()
 	j.State, j.Rounding = logv1.State(state&(1<<stateBits-1)), logv1.Rounding(state>>stateBits)
@@ -332,10 +352,10 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	j.Attempt = int32(r.number(hasAttempt))
 	j.Charged = int32(r.number(hasCharged))
 	j.MaxAttempts = int32(r.number(hasMaxAttempts))
-	j.EnqueuedMs = int64(r.number(hasEnqueued))
-	j.DueMs = int64(r.number(hasDue))
-	j.StartedMs = int64(r.number(hasStarted))
-	j.FinishedMs = int64(r.number(hasFinished))
+	j.EnqueuedMs = p.baseMs + protowire.DecodeZigZag(r.number(hasEnqueued))
+	j.DueMs = r.near(hasDue, p.baseMs)
+	j.StartedMs = r.near(hasStarted, p.baseMs)
+	j.FinishedMs = r.near(hasFinished, p.baseMs)
 	j.Fence = r.number(hasFence)
 	j.Worker = r.name(hasWorker)
 	j.Lane = uint32(r.number(hasLane))
@@ -343,21 +363,21 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	j.Error = string(r.bytes(hasError))
 	j.RetryOf = r.number(hasRetryOf)
 	j.RetriedAs = r.number(hasRetriedAs)
-	j.Place = r.number(hasPlace)
-	if j.PlacedMs = int64(r.number(hasPlaced)); r.is(placedAtEnqueue) {
+	j.Place = j.Id + p.placeLead + uint64(protowire.DecodeZigZag(r.number(hasPlace)))
+	if j.PlacedMs = r.near(hasPlaced, p.baseMs); r.is(placedAtEnqueue) {
 		j.PlacedMs = j.EnqueuedMs
 	}
 	j.Coordinator = r.name(hasCoordinator)
-	j.FirstDueMs = int64(r.number(hasFirstDue))
+	j.FirstDueMs = r.near(hasFirstDue, p.baseMs)
 	if j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = "", 0, 0, 0; r.is(hasSchedule) {
 		j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = r.nextName(), r.next(), int64(r.next()), logv1.FireCause(r.next())
 	}
 	j.By = r.name(hasBy)
 	j.CancelledBy = r.name(hasCancelledBy)
-	j.StartByMs = int64(r.number(hasStartBy))
+	j.StartByMs = r.near(hasStartBy, p.baseMs)
 	j.Labels = r.labels()
 	into.Steps = r.bytes(hasSteps)
-	into.Finish = r.finish()
+	into.Finish = r.finish(finish, j.Fence)
 	into.Exclusions, into.Earlier, j.Limits, j.Progress, j.Trace, j.AffinityIgnored = nil, nil, nil, nil, nil, false
 	if into.Errors, j.Prerequisites, j.Lineage, j.Resume = nil, nil, nil, nil; r.is(hasOthers) {
 		r.others(into)
@@ -377,11 +397,16 @@ func (r *recordReader) labels() []*logv1.Label {
 	return list
 }
 
-func (r *recordReader) finish() *logv1.FinishRecord {
+// finish decodes into room, or allocates if that is nil.
+func (r *recordReader) finish(room *logv1.FinishRecord, jobFence uint64) *logv1.FinishRecord {
 	if !r.is(hasFinish) {
 		return nil
 	}
-	f := &logv1.FinishRecord{Fence: r.next()}
+	f := room
+	if f == nil {
+		f = &logv1.FinishRecord{}
+	}
+	f.Fence = r.next() ^ jobFence
 	state := r.next()
 	f.State, f.Cancelled, f.Hash = logv1.State(state>>1), state&1 != 0, r.take()
 	return f

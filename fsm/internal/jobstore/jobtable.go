@@ -75,9 +75,9 @@ const pageJobs = 64
 
 // jobPage holds up to 64 jobs whose ids follow each other: a job's slot is its id modulo 64.
 //
-// Invariants: active and final have no bit in common. The record of a job in one of them is either in
-// apart, or encoded in data from at[slot] on. Bytes in data are never overwritten, so decoded records
-// may point into them.
+// Invariants: active and final have no bit in common. The record of a job in one of them is either
+// apart[at[slot]], or encoded in data from at[slot] on. Bytes in data are never overwritten, so
+// decoded records may point into them.
 type jobPage struct {
 	owner         *tableOwner
 	active, final uint64 // a bit for each job
@@ -85,6 +85,8 @@ type jobPage struct {
 	data          []byte
 	unused        int // bytes in data of records that were replaced or dropped
 	names         []string
+	baseMs        int64  // EnqueuedMs of its first job
+	placeLead     uint64 // Place - Id of that job
 	apart         []apartJob
 	loose         *[pageJobs][]byte // payloads in memory; nil: none
 	packed        []*packedPayloads // the others
@@ -113,13 +115,17 @@ func (t *Table) Has(id uint64) bool {
 	return t.on(page).has(slot)
 }
 
+// apartAt returns a job's position in apart, or -1.
 func (p *jobPage) apartAt(slot int) int {
-	for i := range p.apart {
-		if p.apart[i].slot == slot {
-			return i
-		}
+	if at := int(p.at[slot]); at < len(p.apart) && p.apart[at].slot == slot {
+		return at
 	}
 	return -1
+}
+
+func (p *jobPage) putApart(job apartJob) {
+	p.at[job.slot] = uint32(len(p.apart))
+	p.apart = append(p.apart, job)
 }
 
 // Find returns the record of a job. Its payload may be missing: see Whole.
@@ -167,8 +173,22 @@ func (t *Table) Look(id uint64, room *Record) (*Record, bool) {
 	return p.read(id, slot, room), true
 }
 
+// LookFinal is Look for a job that is final, with room for its finish too.
+func (t *Table) LookFinal(id uint64, room *FinishedRecord) (*Record, bool) {
+	page, slot := placeOf(id)
+	p := t.on(page)
+	if p.final>>slot&1 == 0 {
+		return nil, false
+	}
+	return p.readInto(id, slot, room.Room(), &room.finished), true
+}
+
 // read the record of a job that is there; see Look.
 func (p *jobPage) read(id uint64, slot int, room *Record) *Record {
+	return p.readInto(id, slot, room, nil)
+}
+
+func (p *jobPage) readInto(id uint64, slot int, room *Record, finish *logv1.FinishRecord) *Record {
 	var data []byte
 	if at := p.apartAt(slot); at < 0 {
 		data = p.data[p.at[slot]:]
@@ -178,8 +198,8 @@ func (p *jobPage) read(id uint64, slot int, room *Record) *Record {
 	if room == nil {
 		room = NewRecord()
 	}
-	p.decode(data, room)
 	room.Job.Id = id
+	p.decode(data, room, finish)
 	return room
 }
 
@@ -215,6 +235,9 @@ func (t *Table) Set(r *Record) {
 	expected := len(p.apart) // running jobs will be written soon
 	if !p.has(slot) {
 		expected = pageJobs - slot
+		if p.active|p.final == 0 {
+			p.baseMs, p.placeLead = r.Job.EnqueuedMs, r.Job.Place-r.Job.Id
+		}
 		if page != t.filling {
 			t.complete(t.filling)
 			t.filling = page
@@ -225,7 +248,7 @@ func (t *Table) Set(r *Record) {
 	t.clear(p, slot)
 	if KeepsDecoded(r) {
 		t.Whole(r)
-		p.apart = append(p.apart, apartJob{slot: slot, rec: r})
+		p.putApart(apartJob{slot: slot, rec: r})
 	} else {
 		t.write(p, slot, r, expected)
 	}
@@ -242,7 +265,7 @@ func (t *Table) Set(r *Record) {
 // complete frees the room that a page has for more jobs. It also packs the oldest payloads: jobs that
 // wait only for a moment are claimed before it is their turn.
 func (t *Table) complete(page uint64) {
-	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/8 {
+	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/16 {
 		t.own(page).fit(0)
 	}
 	for t.loose > t.maxLoose && t.store != nil && t.packed <= page {
@@ -316,6 +339,7 @@ func (t *Table) clear(p *jobPage, slot int) {
 	p.final &^= bit
 	if at := p.apartAt(slot); at >= 0 {
 		last := len(p.apart) - 1
+		p.at[p.apart[last].slot] = uint32(at)
 		p.apart[at], p.apart[last] = p.apart[last], apartJob{}
 		if p.apart = p.apart[:last]; last == 0 && cap(p.apart) > 4 {
 			p.apart = nil
@@ -333,7 +357,7 @@ func (t *Table) write(p *jobPage, slot int, r *Record, expected int) {
 		t.scratch = record
 	}
 	if len(record) > leastLong {
-		p.apart = append(p.apart, apartJob{slot: slot, long: slices.Clone(record)})
+		p.putApart(apartJob{slot: slot, long: slices.Clone(record)})
 		return
 	}
 	if cap(p.data)-len(p.data) < len(record) {
@@ -343,9 +367,11 @@ func (t *Table) write(p *jobPage, slot int, r *Record, expected int) {
 	p.data = append(p.data, record...)
 }
 
-// tidy drops unused bytes once they are more than the others.
+// tidy drops unused bytes once they are more than the others. A page of only final jobs waits
+// longer, because retention usually deletes the rest of them soon.
 func (p *jobPage) tidy() {
-	if p.unused > leastUnused && p.unused > len(p.data)/2 {
+	used := len(p.data) - p.unused
+	if p.unused > leastUnused && p.unused > used && (p.active != 0 || p.unused > 3*used) {
 		p.fit(0)
 	}
 }
@@ -450,4 +476,4 @@ func (d *descent) page(page uint64, p *jobPage, slots uint64) bool {
 }
 
 // recordLen is the length of the encoded record with which data begins.
-func recordLen(data []byte) int { return int(binary.LittleEndian.Uint32(data)) }
+func recordLen(data []byte) int { return int(binary.LittleEndian.Uint16(data)) }
