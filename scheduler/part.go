@@ -144,6 +144,9 @@ func (byStarTop) placed(item *part, at int32) { item.starAt = at }
 
 // partOf returns the part of a queue for a job, made if it is new.
 func (b *Board) partOf(q *queue, job *Job) *part {
+	if len(q.parts) > 0 && job.Shape == nil && q.parts[0].shape == nil && q.parts[0].size == job.Size {
+		return q.parts[0] // most queues have only one
+	}
 	uses := job.Uses()
 	at, there := q.findPart(uses)
 	if there {
@@ -238,7 +241,9 @@ func (p *part) settle() {
 	stands, should := p.starAt != gone, !p.queue.closed && len(p.star.items) > 0
 	switch {
 	case stands && should:
-		line.fix(p.starAt)
+		if len(line.items) > 1 {
+			line.fix(p.starAt)
+		}
 	case stands:
 		line.remove(p.starAt)
 	case should:

@@ -144,6 +144,9 @@ func (s *Scope) narrowest() (of byte, names []string) {
 
 // viewsFor are the lists with all views that have jobs like this in their lines, and others.
 func (b *Board) viewsFor(queue, user, kind string) [4][]*view {
+	if len(b.views) <= 2 { // cheaper than four lookups
+		return [4][]*view{b.views}
+	}
 	return [4][]*view{b.viewsOf[viewKey{ofUser, user}], b.viewsOf[viewKey{ofQueue, queue}], b.viewsOf[viewKey{ofKind, kind}],
 		b.viewsOf[viewKey{of: ofPrefix}]}
 }

@@ -21,7 +21,10 @@ type Durations struct {
 }
 
 func (d *Durations) add(ms int64) {
-	at, _ := slices.BinarySearch(BoundsMs[:], ms)
+	at := 0
+	for at < len(BoundsMs) && BoundsMs[at] < ms {
+		at++
+	}
 	d.Buckets[at]++
 	d.SumMs += ms
 }
@@ -47,9 +50,19 @@ type labelled struct {
 	byQueue map[string]*Totals
 	others  Totals
 	scraped bool
+	// last belongs to the previous transition, which is usually in the same queue.
+	last      *Totals
+	lastQueue string
 }
 
 func (l *labelled) of(queue string) *Totals {
+	if l.last == nil || l.lastQueue != queue {
+		l.last, l.lastQueue = l.find(queue), queue
+	}
+	return l.last
+}
+
+func (l *labelled) find(queue string) *Totals {
 	own := l.byQueue[queue]
 	if own == nil {
 		if len(l.byQueue) >= MaxLabels {
@@ -91,6 +104,6 @@ func (s *Store) Relabel(queues []Load) (byQueue map[string]Totals, others Totals
 		kept[q.Queue] = cmp.Or(s.totals.byQueue[q.Queue], &Totals{})
 		byQueue[q.Queue] = *kept[q.Queue]
 	}
-	s.totals.byQueue, s.totals.scraped = kept, true
+	s.totals.byQueue, s.totals.scraped, s.totals.last = kept, true, nil
 	return byQueue, s.totals.others
 }
