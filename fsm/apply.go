@@ -80,7 +80,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	m.jobs.Sweep()
 	out := m.batch.out
 	out.Results, out.WallMs, out.Outputs = results, m.wall, m.grown()
-	m.batch = m.batch.nextBatch()
+	m.batch.reset()
 	return out
 }
 
@@ -171,6 +171,11 @@ func (m *Machine) execute(c *logv1.Command) claimPart {
 		}
 		r.open = true
 		return claimPart{&r.reply, &r.next}
+	case *logv1.Command_Output:
+		r := &outputReply{}
+		r.result = &r.own
+		m.output(op.Output, r)
+		return claimPart{reply: &r.reply}
 	case *logv1.Command_Enqueue:
 		r := &enqueueReply{}
 		r.result = &r.own
@@ -193,8 +198,6 @@ func (m *Machine) execute(c *logv1.Command) claimPart {
 // executeRare runs a command of the kinds that are not part of every job's life.
 func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 	switch op := c.GetOp().(type) {
-	case *logv1.Command_Output:
-		m.output(op.Output, res)
 	case *logv1.Command_Release:
 		m.release(op.Release, res)
 	case *logv1.Command_Register:

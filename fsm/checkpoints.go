@@ -219,7 +219,7 @@ func (m *Machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *l
 	ofUser, ofKey := held[extrasHolder{byUser, j.User}], held[extrasHolder{byKey, keyName(j.By)}]
 	_, userQuota := m.userQuota(j.User)
 	refusal := firstOf(exceeds("user", j.User, quota, ofUser, grown, userQuota),
-		exceeds("queue", j.Queue, quota, held[extrasHolder{byQueue, j.Queue}], grown, m.queueLive[j.Queue].rec.GetSettings().GetMaxBytes()),
+		exceeds("queue", j.Queue, quota, held[extrasHolder{byQueue, j.Queue}], grown, m.liveQueue(j.Queue).rec.GetSettings().GetMaxBytes()),
 		exceeds("key", who.key.GetName(), quota, ofKey, grown, who.key.GetQuota().GetMaxBytes()), m.roomForBytes(who, size))
 	used, most := m.usedFor(who, inBytes), m.settings.GetMaxStateBytes()
 	if refusal != nil || !m.reachesReserve(used, size, most) {

@@ -9,6 +9,7 @@ import (
 
 // queueLive is derived from the jobs and claims of a queue.
 type queueLive struct {
+	name     string
 	counts   [cancelled + 1]int64 // jobs by state
 	running  int64                // live claims, whatever the job's state
 	bytes    int64                // of its unfinished jobs, as they were enqueued
@@ -25,6 +26,24 @@ type queueLive struct {
 
 	keptResults int64 // settled jobs that are not in history; see kept_results.go
 	evictions   Evictions
+}
+
+// liveQueue returns m.queueLive[name]. A command asks for its job's queue many times, so that one is
+// found without hashing.
+func (m *Machine) liveQueue(name string) *queueLive {
+	if q := m.recentQueue; q != nil && q.name == name {
+		return q
+	}
+	return m.queueLive[name]
+}
+
+// queueRecord returns the record in m.queues, or nil.
+func (m *Machine) queueRecord(name string) *logv1.QueueRecord {
+	if q := m.recentQueue; q != nil && q.name == name {
+		return q.rec
+	}
+	rec, _ := m.queues.Get(name)
+	return rec
 }
 
 // settledJobs counts the final jobs without a live claim.
@@ -112,7 +131,7 @@ func (m *Machine) forgetUser(end nameStamp) {
 
 // countRunning counts a live claim that came or went.
 func (m *Machine) countRunning(queue, user string, by int64) {
-	q, u := m.queueLive[queue], m.userLive[user]
+	q, u := m.liveQueue(queue), m.userLive[user]
 	in := q.user(user)
 	q.running += by
 	in.running += by
@@ -187,7 +206,7 @@ func (m *Machine) noteRoom(queue string, q *queueLive, opened bool) {
 
 // gated: jobs of this queue and user do not stand in the lines now.
 func (m *Machine) gated(queue, user string) bool {
-	q := m.queueLive[queue]
+	q := m.liveQueue(queue)
 	if q.closed || m.settings.GetMaxRunningPerUser() == 0 && q.rec.GetSettings().GetMaxRunningPerUser() == 0 {
 		return q.closed // no user has a limit
 	}

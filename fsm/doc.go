@@ -32,6 +32,7 @@
 //	attempts.go       a job's attempts, and the errors that are kept of them
 //	lease.go          when a claim ends by itself
 //	clock.go          the two clocks and all timers
+//	timeline.go       the ordered set that holds timers and finished jobs
 //	counts.go         live claims of queues and users, and what a limit holds back
 //	exclusion.go      which worker does not get a job again after it failed there
 //	servers.go        which responsive workers could run a job
@@ -45,7 +46,7 @@
 //	output_quota.go   which output a byte quota drops
 //	revoked.go        the quotas that outlive an API key
 //	retention, eviction*  which finished jobs are deleted, by age or because the state is full
-//	repeat*.go        the stored results of commands that a client sends again
+//	repeat*, pulse    the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
 //	limits.go         bounds of what is stored; the defaults are in settings.go

@@ -178,7 +178,7 @@ func (m *Machine) addJob(rec *jobRec, due int64, replaced int32) {
 	j.Id, j.Place, j.MaxAttempts, j.Priority = m.lastJob, m.lastPlace, l.maxAttempts(), l.priority(j.Priority)
 	requested := m.requestedPriority(j, priority, replaced != 0)
 	j.User = u.name // all jobs of the user share the string
-	m.countUnfinished(rec, m.queueLive[j.Queue], u, 1)
+	m.countUnfinished(rec, m.liveQueue(j.Queue), u, 1)
 	m.countCoordinated(j, 1)
 	if isLimited(j) {
 		m.enterLimits(j)

@@ -144,6 +144,7 @@ type current struct {
 	key        *logv1.ApiKey // whose limits hold for it; nil: it has none
 	review     bool          // something changed on which back-offs depend
 	ready      []readyJob
+	counted    []Ready  // where gatherReady builds Outcome.Ready
 	reshaped   bool     // a job in ready may have another size or affinity by now
 	room       []string // queues with a limit in which a claim ended, once for each
 	opened     []gateID
@@ -164,13 +165,22 @@ type current struct {
 // mostKept is how many entries of a list that a batch fills are kept as room for the next batch.
 const mostKept = 4096
 
-// nextBatch is an empty one with the room of this one.
-func (b *current) nextBatch() current {
-	if cap(b.ready) > mostKept {
-		return current{}
+// reset empties the batch, and keeps the capacity of the lists that most batches fill.
+func (b *current) reset() {
+	ready, counted, grown, extended := emptied(b.ready), emptied(b.counted), emptied(b.grown), emptied(b.extended)
+	*b = current{}
+	b.ready, b.counted, b.grown, b.extended = ready, counted, grown, extended
+}
+
+func emptied[T any](list []T) []T {
+	if len(list) == 0 {
+		return list
 	}
-	clear(b.ready)
-	return current{ready: b.ready[:0]}
+	if cap(list) > mostKept {
+		return nil
+	}
+	clear(list)
+	return list[:0]
 }
 
 // usualEvents is about how many events a command brings about.
@@ -286,16 +296,17 @@ func (m *Machine) gatherReady() {
 		if !byKind {
 			k.kind = ""
 		}
-		at, known := kinds.find(m.batch.out.Ready, k)
+		at, known := kinds.find(m.batch.counted, k)
 		if !known {
 			if m.gated(k.queue, k.user) {
 				continue
 			}
-			kinds.add(k, len(m.batch.out.Ready), len(m.batch.ready)-i)
-			m.batch.out.Ready = append(m.batch.out.Ready, Ready{Queue: k.queue, User: k.user, Size: k.size, Kind: k.kind, Affinity: k.affinity})
+			kinds.add(k, len(m.batch.counted), len(m.batch.ready)-i)
+			m.batch.counted = append(m.batch.counted, Ready{Queue: k.queue, User: k.user, Size: k.size, Kind: k.kind, Affinity: k.affinity})
 		}
-		m.batch.out.Ready[at].Count++
+		m.batch.counted[at].Count++
 	}
+	m.batch.out.Ready = append(m.batch.out.Ready, m.batch.counted...)
 	m.gatherRoom()
 }
 

@@ -179,6 +179,6 @@ func (m *Machine) Evictions() Evictions { return m.evictions }
 func (m *Machine) evict(id uint64) (work int) {
 	rec, _ := m.jobs.Look(id, m.looked.Room())
 	m.evictions.count(rec.Job.State, m.wall)
-	m.queueLive[rec.Job.Queue].evictions.count(rec.Job.State, m.wall)
+	m.liveQueue(rec.Job.Queue).evictions.count(rec.Job.State, m.wall)
 	return m.deleteJob(id)
 }

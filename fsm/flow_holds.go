@@ -125,7 +125,7 @@ func (m *Machine) mayHoldLimit(h *scheduler.Hold, job *scheduler.Job) bool {
 func (m *Machine) isServed(job *scheduler.Job) bool {
 	rec, _ := m.jobs.FindActive(uint64(job.ID))
 	j := rec.Job
-	return !m.queueLive[j.Queue].rec.GetPaused() &&
+	return !m.liveQueue(j.Queue).rec.GetPaused() &&
 		anyCouldRun(m.servers, m.board.ScopesFor(j.Queue, j.User, j.Kind), j, func(s *session) bool { return !m.isUnresponsive(s.id) })
 }
 
@@ -194,7 +194,7 @@ func (m *Machine) passing(id scheduler.Hold, j *scheduler.Job, cost int64) limit
 }
 
 func (m *Machine) holdLength(h *limitHold, j *scheduler.Job) int64 {
-	return m.holdAfter(m.queueLive[j.Queue].rec) << h.doublings
+	return m.holdAfter(m.liveQueue(j.Queue).rec) << h.doublings
 }
 
 // holdsLimitInstead reports whether an earlier job now holds a limit that a pick would close.

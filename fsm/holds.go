@@ -43,7 +43,7 @@ func (m *Machine) holdOf(s *session, live *sessionLive) *hold {
 // mayHold reports whether the worker could take the job if it were idle. The queue's max_running is
 // left out: other users' jobs keep it reached, and would end the hold again and again.
 func (m *Machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool {
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
 	if s.draining || m.isUnresponsive(s.id) || !m.board.Stands(j.ID) || q.rec.GetPaused() || m.holdAfter(q.rec) == 0 ||
 		m.userLive[j.User].closed || q.users[j.User].shut || slices.Contains(m.excludedFrom(s), j.ID) || m.limitEndsHold(j, m.holdAfter(q.rec)) {
 		return false

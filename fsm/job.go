@@ -54,7 +54,8 @@ const mostEarlier = 8
 // put stores the new record in place of the old one (nil: a new job), and keeps the counts, the bytes, the board and the due times.
 func (m *Machine) put(old, rec *jobRec) {
 	j, from := rec.Job, none
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
+	m.recentQueue = q
 	if m.observer != nil {
 		m.observe(q, old, j)
 	}
@@ -101,7 +102,7 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 		if timers, at := m.timerOf(old.Job); timers != nil {
 			timers.Delete(at)
 		}
-		m.queueLive[old.Job.Queue].delay(old.Job, -1)
+		m.liveQueue(old.Job.Queue).delay(old.Job, -1)
 	}
 }
 
@@ -119,7 +120,7 @@ func (m *Machine) enterState(rec *jobRec) {
 		if timers, at := m.timerOf(j); timers != nil {
 			timers.Set(at)
 		}
-		m.queueLive[j.Queue].delay(j, 1)
+		m.liveQueue(j.Queue).delay(j, 1)
 	}
 }
 
@@ -208,7 +209,7 @@ func (m *Machine) settle(rec *jobRec) {
 	} else {
 		m.addToHistory(rec)
 	}
-	q, u := m.queueLive[j.Queue], m.userLive[j.User]
+	q, u := m.liveQueue(j.Queue), m.userLive[j.User]
 	m.ledger.countFinished(j, m.countUnfinished(rec, q, u, -1), 1)
 	m.userRests(u)
 	if j.ScheduleId != 0 {
@@ -229,14 +230,14 @@ func (m *Machine) addToHistory(rec *jobRec) {
 	j := rec.Job
 	m.owners.count(j, m.keptBytes(rec), 1)
 	m.history.Set(stamp{j.FinishedMs, j.Id})
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
 	q.history.Set(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
 }
 
 // takeFromHistory is the inverse of addToHistory.
 func (m *Machine) takeFromHistory(rec *jobRec) {
-	j, q := rec.Job, m.queueLive[rec.Job.Queue]
+	j, q := rec.Job, m.liveQueue(rec.Job.Queue)
 	m.owners.count(j, m.keptBytes(rec), -1)
 	m.history.Delete(stamp{j.FinishedMs, j.Id})
 	q.history.Delete(stamp{j.FinishedMs, j.Id})

@@ -194,7 +194,7 @@ func (m *Machine) countKept(rec *jobRec, by int64) {
 		m.keptByTime.Delete(finished)
 		m.keptByUser.Delete(keptResult{j.User, finished})
 	}
-	m.queueLive[j.Queue].keptResults += by
+	m.liveQueue(j.Queue).keptResults += by
 
 	before := m.keepers[j.User]
 	now := keeper{before[inJobs] + by, before[inBytes] + by*m.keptBytes(rec)}

@@ -267,7 +267,7 @@ func (m *Machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int
 
 // countGrowth counts a change of an unfinished job's enqueuedBytes in every quota.
 func (m *Machine) countGrowth(j *logv1.Job, grown int64) {
-	m.queueLive[j.Queue].bytes += grown
+	m.liveQueue(j.Queue).bytes += grown
 	m.userLive[j.User].bytes += grown
 	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
 }

@@ -115,7 +115,7 @@ func firstOf(list ...*logv1.Refusal) *logv1.Refusal {
 
 // checkText: a name takes part in composite keys, so it holds no NUL.
 func checkText(field, s string, least, most int) *logv1.Refusal {
-	if len(s) < least || len(s) > most || strings.IndexByte(s, 0) >= 0 || !utf8.ValidString(s) {
+	if len(s) < least || len(s) > most || s != "" && (strings.IndexByte(s, 0) >= 0 || !utf8.ValidString(s)) {
 		return invalid(field, s, strconv.Itoa(least)+".."+strconv.Itoa(most)+" bytes of text")
 	}
 	return nil

@@ -60,8 +60,8 @@ func claimOf(session uint64) *logv1.Command {
 	return &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: session}}}
 }
 
-// TestApplyAllocations holds what Apply allocates for a numbered command that is alone in its batch: its results, what it stores, and what the batch
-// itself needs (its results and events). Nodes of the trees that split now and then are rounded away. A budget is what was reached and at most one more.
+// TestApplyAllocations limits how often Apply allocates for a numbered command that is alone in its
+// batch. The average is rounded down, which hides the occasional growth of a tree or a page.
 func TestApplyAllocations(t *testing.T) {
 	testenv.WithoutRace(t) // it allocates too
 	s := newSpender(t, 1_000, 10, 1)
@@ -84,12 +84,12 @@ func TestApplyAllocations(t *testing.T) {
 		return results
 	}
 	worker := func(i int) uint64 { return uint64(2 + i%benchWorkers) }
-	measure("enqueue", 8, func(int) *logv1.Command { return s.repeat(1, s.enqueueCommand(1)) })
+	measure("enqueue", 4, func(int) *logv1.Command { return s.repeat(1, s.enqueueCommand(1)) })
 	var fences []uint64
-	for _, res := range measure("claim", 7, func(i int) *logv1.Command { return s.repeat(worker(i), claimBy(worker(i))) }) {
+	for _, res := range measure("claim", 5, func(i int) *logv1.Command { return s.repeat(worker(i), claimBy(worker(i))) }) {
 		fences = append(fences, res.GetClaim().GetFence())
 	}
-	next := measure("finish with the next claim", 10, func(i int) *logv1.Command { return s.repeat(worker(i), finishBy(worker(i), fences[i], true)) })
+	next := measure("finish with the next claim", 7, func(i int) *logv1.Command { return s.repeat(worker(i), finishBy(worker(i), fences[i], true)) })
 	for i, res := range next {
 		if fences[i] = res.GetFinish().GetNext().GetFence(); fences[i] == 0 {
 			t.Fatalf("no job: %v", res)
@@ -98,7 +98,7 @@ func TestApplyAllocations(t *testing.T) {
 	measure("heartbeat of 5 claims", 2, func(i int) *logv1.Command {
 		return s.heartbeatCommand(i%benchWorkers, fences)
 	})
-	for _, res := range measure("finish", 7, func(i int) *logv1.Command { return s.repeat(worker(i), finishBy(worker(i), fences[i], false)) }) {
+	for _, res := range measure("finish", 5, func(i int) *logv1.Command { return s.repeat(worker(i), finishBy(worker(i), fences[i], false)) }) {
 		if res.GetFinish().GetState() != logv1.State_STATE_SUCCEEDED {
 			t.Fatalf("not finished: %v", res)
 		}

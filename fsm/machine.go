@@ -29,9 +29,9 @@ type Machine struct {
 	scratch []byte      // room for encoding; it says nothing
 	parts   []claimPart // room of Apply: empty between two batches
 	// room for the record of a new job and for one that is looked at: they say nothing.
-	newJob, looked jobstore.OwnRecord
-	ending         jobstore.FinishedRecord
-	steps          []byte // of one of them
+	newJob, looked   jobstore.OwnRecord
+	ending, deleting jobstore.FinishedRecord
+	steps            []byte // of one of them
 	// room for the next records of decisions, and for the events of the next batch.
 	newDecisions []logv1.DecisionRecord
 	events       []Event
@@ -103,6 +103,8 @@ type facts struct {
 type derived struct {
 	board     *scheduler.Board
 	queueLive map[string]*queueLive
+	// recentQueue is that of the last job that changed, or nil. See liveQueue.
+	recentQueue *queueLive
 	// deletedQueues of those in queueLive.
 	deletedQueues int
 	userLive      map[string]*userLive

@@ -34,7 +34,7 @@ func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 		return Opening{}, false
 	}
 	j := rec.Job
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
 	o := Opening{Lane: LaneRef{session, c.lane}, uses: usesOf(j), lift: scheduler.Lift{
 		Queue: j.Queue, User: j.User, OpensQueue: q.closed && !q.rec.GetPaused(),
 		OpensUser: m.userLive[j.User].closed, OpensUserIn: q.users[j.User].shut, Gates: m.gatesFreedBy(j),

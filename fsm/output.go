@@ -9,7 +9,8 @@ import (
 )
 
 // output appends to the output of running jobs and notes how far they are. Each part stands alone and renews the lease of its claim.
-func (m *Machine) output(o *logv1.Output, res *logv1.Result) {
+func (m *Machine) output(o *logv1.Output, r *outputReply) {
+	res, out := r.result, &r.out
 	if res.Refusal = checkOutput(o); res.Refusal != nil {
 		return
 	}
@@ -17,13 +18,13 @@ func (m *Machine) output(o *logv1.Output, res *logv1.Result) {
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
-	out := &logv1.OutputResult{Statuses: make([]*logv1.OutputStatus, len(o.GetParts()))}
+	out.Statuses = make([]*logv1.OutputStatus, len(o.GetParts()))
 	statuses := make([]logv1.OutputStatus, len(o.GetParts()))
 	for i, p := range o.GetParts() {
 		out.Statuses[i] = &statuses[i]
 		m.outputPart(s.id, p, &statuses[i])
 	}
-	res.Value = &logv1.Result_Output{Output: out}
+	r.value.Output, res.Value = out, &r.value
 }
 
 func checkOutput(o *logv1.Output) *logv1.Refusal {

@@ -3,9 +3,11 @@ package fsm_test
 import (
 	"bytes"
 	"fmt"
+	"runtime"
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -136,6 +138,65 @@ func TestDecisionsKept(t *testing.T) {
 			if len(list) != c.n || oldest != first+more || newest != l.index {
 				t.Fatalf("%d decisions at %d, kept %d to %d; first %d, last %d", len(list), c.index, oldest, newest, first, l.index)
 			}
+		}
+	}
+}
+
+// oneStream is a machine with one running job.
+type oneStream struct {
+	*loaded
+	fence, end uint64
+}
+
+func newOneStream(t *testing.T) *oneStream {
+	l := newLoaded(t, 1, 1, 0)
+	return &oneStream{loaded: l, fence: l.apply(claimCommand()).Results[0].GetClaim().GetFence()}
+}
+
+func (s *oneStream) write(t *testing.T, data []byte) {
+	t.Helper()
+	out := &logv1.Output{Session: 1, Parts: []*logv1.OutputPart{{Fence: s.fence, Offset: s.end, Data: data}}}
+	res := s.apply(&logv1.Command{Op: &logv1.Command_Output{Output: out}}).Results[0]
+	if s.end += uint64(len(data)); res.GetOutput().GetStatuses()[0].GetEnd() != s.end {
+		t.Fatalf("not appended: %v", res)
+	}
+}
+
+// TestTokenCostIsConstant: an append does not copy the job's earlier output, whether that is short,
+// long or at its limit.
+func TestTokenCostIsConstant(t *testing.T) {
+	testenv.WithoutRace(t) // it allocates too
+	const tokens, maxBytes = 2000, 800
+	s := newOneStream(t)
+	for range 3 {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range tokens {
+			s.write(t, []byte("token"))
+		}
+		runtime.ReadMemStats(&after)
+		if each := (after.TotalAlloc - before.TotalAlloc) / tokens; each > maxBytes {
+			t.Errorf("with %d bytes of output, a token allocates %d bytes; the budget is %d", s.end, each, maxBytes)
+		}
+		s.write(t, make([]byte, fsm.DefaultOutputBytes*3/4))
+	}
+}
+
+// TestAppendsAreNotShared: output grows in place, which neither a snapshot nor a reader may notice.
+func TestAppendsAreNotShared(t *testing.T) {
+	s := newOneStream(t)
+	for range 50 {
+		s.write(t, []byte("token"))
+		snapshot, want := s.m.Snapshot(), snapshotBytes(t, s.m)
+		read, _ := s.m.Output(1, 0, 0, 1000)
+		s.write(t, []byte("x"))
+		_ = append(read.Data[0], '!')
+		var got bytes.Buffer
+		if _, err := snapshot.WriteTo(&got); err != nil || !bytes.Equal(got.Bytes(), want) {
+			t.Fatalf("an append changed an earlier snapshot (%v)", err)
+		}
+		if last, _ := s.m.Output(1, 0, s.end-1, 1); string(last.Data[0]) != "x" {
+			t.Fatalf("a reader changed the output to %q", last.Data[0])
 		}
 	}
 }

@@ -106,7 +106,7 @@ func (m *Machine) makeQueue(rec *logv1.QueueRecord) {
 
 // enlistQueue builds the derived parts of a queue.
 func (m *Machine) enlistQueue(rec *logv1.QueueRecord) {
-	m.queueLive[rec.GetName()] = &queueLive{users: map[string]*queueUser{}}
+	m.queueLive[rec.GetName()] = &queueLive{name: rec.GetName(), users: map[string]*queueUser{}}
 	if rec.GetDeleted() {
 		m.deletedQueues++
 	}
@@ -215,6 +215,7 @@ func (m *Machine) dropQueue(name string) {
 	}
 	m.queues.Delete(name)
 	delete(m.queueLive, name)
+	m.recentQueue = nil
 	m.board.DropQueue(name)
 }
 
@@ -282,7 +283,7 @@ func (f *facts) waited(j *logv1.Job) int64 {
 
 // countWaiting counts a pending job that came or went.
 func (m *Machine) countWaiting(j *logv1.Job, by int64) {
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
 	in := q.user(j.User)
 	if in.waits += by; by < 0 {
 		q.forget(j.User, in)

@@ -55,7 +55,7 @@ type demand struct {
 func (m *Machine) newDemand(p *plan, by, user, queue string, bytes int64) demand {
 	d := demand{party: m.partyOf(p, by, user), queue: queue}
 	d.adds[heldJobs], d.adds[heldJobBytes] = 1, bytes
-	if !m.hasQueue(queue) && !p.hasQueue(queue) {
+	if q := m.queueRecord(queue); (q == nil || q.GetDeleted()) && !p.hasQueue(queue) {
 		d.adds[heldQueues] = 1
 	}
 	if m.userLive[user] == nil && !has(m.users, user) && !p.hasUser(user) {
@@ -135,7 +135,7 @@ func (m *Machine) checkUserQuota(d *demand) *logv1.Refusal {
 }
 
 func (m *Machine) checkQueueQuota(d *demand) *logv1.Refusal {
-	q := m.queueLive[d.queue]
+	q := m.liveQueue(d.queue)
 	if q == nil {
 		return nil
 	}

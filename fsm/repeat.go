@@ -204,6 +204,13 @@ type enqueueReply struct {
 	one   logv1.EnqueueOutcome
 }
 
+type outputReply struct {
+	reply
+	own   logv1.Result
+	value logv1.Result_Output
+	out   logv1.OutputResult
+}
+
 type heartbeatReply struct {
 	reply
 	own      logv1.Result

@@ -14,7 +14,7 @@ func (m *Machine) runRetention() {
 		if !ok || first.at > m.wall {
 			break
 		}
-		oldest, _ := m.queueLive[first.name].history.Min()
+		oldest, _ := m.liveQueue(first.name).history.Min()
 		left -= m.deleteJob(oldest.id)
 	}
 	for m.crowded() {
@@ -87,8 +87,12 @@ func (m *Machine) excess(used, most int64) int64 {
 // indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.
 func (m *Machine) indexRetention(name string, q *queueLive) {
 	oldest, any := q.history.Min()
-	at := later(oldest.at, m.retentionMs(name))
-	if int64(q.history.Len()) > m.retentionJobs(name) {
+	keepMs, keepJobs := m.settings.GetRetentionMs(), m.settings.GetRetentionJobs()
+	if own := q.rec.GetSettings(); own != nil {
+		keepMs, keepJobs = inherited(keepMs, own.RetentionMs), inherited(keepJobs, own.RetentionJobs)
+	}
+	at := later(oldest.at, keepMs)
+	if int64(q.history.Len()) > keepJobs {
 		at = math.MinInt64
 	}
 	if m.rules >= 6 {
@@ -108,8 +112,8 @@ func (m *Machine) indexRetention(name string, q *queueLive) {
 
 // deleteJob forgets a job of the history and its output, and says how much work that was, of the bound of a batch.
 func (m *Machine) deleteJob(id uint64) (work int) {
-	rec, ok := m.jobs.Look(id, m.looked.Room())
-	if !ok || !isFinal(rec.Job.State) {
+	rec, ok := m.jobs.LookFinal(id, &m.deleting)
+	if !ok {
 		panic("broken invariant: the history names a job that is not final")
 	}
 	m.jobs.Drop(rec)
@@ -117,7 +121,7 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 	for f := range rec.Finished {
 		m.finishes.drop(f.GetFence())
 	}
-	q := m.queueLive[j.Queue]
+	q := m.liveQueue(j.Queue)
 	q.counts[j.State]--
 	m.bytes -= rec.Size()
 	m.ledger.countFinished(j, enqueuedBytes(rec), -1)
@@ -138,18 +142,4 @@ func (m *Machine) indexAllRetention() {
 	for name, q := range m.queueLive { // each alone, so the order does not show
 		m.indexRetention(name, q)
 	}
-}
-
-func (m *Machine) retentionMs(queue string) int64 {
-	if q, _ := m.queues.Get(queue); q.GetSettings() != nil && q.GetSettings().RetentionMs != nil {
-		return q.GetSettings().GetRetentionMs()
-	}
-	return m.settings.GetRetentionMs()
-}
-
-func (m *Machine) retentionJobs(queue string) int64 {
-	if q, _ := m.queues.Get(queue); q.GetSettings() != nil && q.GetSettings().RetentionJobs != nil {
-		return q.GetSettings().GetRetentionJobs()
-	}
-	return m.settings.GetRetentionJobs()
 }

@@ -82,8 +82,7 @@ type limits struct {
 }
 
 func (m *Machine) limitsOf(j *logv1.Job) limits {
-	q, _ := m.queues.Get(j.Queue)
-	return limits{j.Limits, m.settings.GetLimits(), q.GetSettings(), m.rules}
+	return limits{j.Limits, m.settings.GetLimits(), m.queueRecord(j.Queue).GetSettings(), m.rules}
 }
 
 // inherited returns the first value that is set, else the fallback.

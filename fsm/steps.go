@@ -170,7 +170,7 @@ const mostDecisions = 16_384
 // completes the record.
 func (m *Machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint64, waiting int) *logv1.DecisionRecord {
 	if len(m.newDecisions) == 0 {
-		m.newDecisions = make([]logv1.DecisionRecord, 16) // they go one after the other too
+		m.newDecisions = make([]logv1.DecisionRecord, 31) // they expire in order too; 31 fill a size class
 	}
 	d := &m.newDecisions[0]
 	m.newDecisions = m.newDecisions[1:]
@@ -192,8 +192,8 @@ func (m *Machine) modeOf(line string) logv1.Mode {
 	if !m.settings.GetMultiUser() {
 		return logv1.Mode_MODE_FIFO
 	}
-	if q, ok := m.queues.Get(line); ok && q.GetSettings().GetMode() != logv1.Mode_MODE_UNSPECIFIED {
-		return q.GetSettings().GetMode()
+	if mode := m.queueRecord(line).GetSettings().GetMode(); mode != logv1.Mode_MODE_UNSPECIFIED {
+		return mode
 	}
 	return m.settings.GetDefaultMode()
 }

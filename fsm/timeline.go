@@ -148,16 +148,23 @@ func (t *timeline) Delete(s stamp) {
 		return
 	}
 	b := &t.blocks[in]
-	stamps := b.own()
-	b.stamps = append(stamps[:at], stamps[at+1:]...)
+	if at == 0 && in < len(t.blocks)-1 { // only the last block is likely to need its capacity
+		b.stamps = b.stamps[1:]
+	} else {
+		stamps := b.own()
+		b.stamps = append(stamps[:at], stamps[at+1:]...)
+	}
 	t.count--
 	if len(b.stamps) > blockStamps/2 || len(t.blocks) == 1 {
 		return
 	}
-	if len(b.stamps) == 0 {
-		t.blocks = slices.Delete(t.blocks, in, in+1)
-	} else {
+	switch {
+	case len(b.stamps) > 0:
 		t.mergeIfSparse(in + 1)
+	case in == 0:
+		*b, t.blocks = block{}, t.blocks[1:]
+	default:
+		t.blocks = slices.Delete(t.blocks, in, in+1)
 	}
 	t.mergeIfSparse(in)
 }
