@@ -15,7 +15,7 @@ func TestResentLargeEnqueue(t *testing.T) {
 		apply := func(format uint32, c *logv1.Command) *logv1.Result {
 			return m.Apply(m.AppliedIndex()+1, &logv1.Batch{Rules: format, NowMs: 1, Leadership: 1, Commands: []*logv1.Command{c}}).Results[0]
 		}
-		session := apply(formats[0], &logv1.Command{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{}}}).GetOpenSession().GetSession()
+		session := apply(formats[0], &logv1.Command{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{}}}).GetSession().GetSession()
 		request := func(edit func(*logv1.NewJob)) *logv1.Command {
 			job := &logv1.NewJob{Kind: "k", Payload: make([]byte, size)}
 			edit(job)
