@@ -151,8 +151,8 @@ func (t *timeline) Delete(s stamp) {
 	if at == 0 && in < len(t.blocks)-1 { // only the last block is likely to need its capacity
 		b.stamps = b.stamps[1:]
 	} else {
-		stamps := b.own()
-		b.stamps = append(stamps[:at], stamps[at+1:]...)
+		b.stamps = b.own()
+		b.stamps = append(b.stamps[:at], b.stamps[at+1:]...)
 	}
 	t.count--
 	if len(b.stamps) > blockStamps/2 || len(t.blocks) == 1 {

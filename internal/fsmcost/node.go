@@ -33,11 +33,10 @@ func (n *node) batch(commands ...*logv1.Command) *logv1.Batch {
 }
 
 // lead applies an entry that this node proposed.
-func (n *node) lead(b *logv1.Batch) []*logv1.Result {
+func (n *node) lead(b *logv1.Batch) {
 	n.index++
 	outcome := n.machine.Apply(n.index, b)
 	n.settle(&outcome)
-	return outcome.Results
 }
 
 // follow decodes and applies an entry of another node.

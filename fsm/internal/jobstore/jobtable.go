@@ -265,7 +265,7 @@ func (t *Table) Set(r *Record) {
 // complete frees the room that a page has for more jobs. It also packs the oldest payloads: jobs that
 // wait only for a moment are claimed before it is their turn.
 func (t *Table) complete(page uint64) {
-	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/16 {
+	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/8 {
 		t.own(page).fit(0)
 	}
 	for t.loose > t.maxLoose && t.store != nil && t.packed <= page {
