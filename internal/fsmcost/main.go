@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 )
@@ -39,7 +40,7 @@ func mark() {}
 // measure prints a row with the name, the number of operations, and their allocations and bytes.
 func measure(name string, operations int, run func()) {
 	var before, after runtime.MemStats
-	runtime.GC()
+	debug.FreeOSMemory() // otherwise the background scavenger does it during the measurement
 	runtime.ReadMemStats(&before)
 	mark()
 	run()
