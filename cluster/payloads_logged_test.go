@@ -42,6 +42,10 @@ func (w *world) enqueueLarge() largeJobs {
 			}
 		}
 	}
+	for range 2 { // These displace the others from the state machine's cache.
+		result := w.propose(w.leader(), upload("", 0, "", len(zeroPayload)))
+		jobs[fsm.JobID(result.GetEnqueue().GetOutcomes()[0].GetJob())] = zeroPayload
+	}
 	w.sameDigests()
 	return jobs
 }

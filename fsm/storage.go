@@ -45,7 +45,7 @@ func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
 	return r.reader.Read(data)
 }
 
-// Borrow is Read for an entry that never changes afterwards. Large payloads point into it.
+// Borrow is Read for an entry that never changes afterwards. Large payloads may point into it.
 func (r *BatchReader) Borrow(data []byte) (*logv1.Batch, error) {
 	r.reader.Borrow = true
 	return r.reader.Read(data)

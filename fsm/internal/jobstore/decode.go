@@ -15,12 +15,14 @@ import (
 // command leaves it to protobuf. One caller at a time.
 type BatchReader struct {
 	names RecentNames
-	// Borrow lets large payloads point into the entry.
-	Borrow bool
+	// Borrow lets a large payload point into the entry, if that keeps at most five times its size alive.
+	Borrow     bool
+	entryBytes int
 }
 
 // Read an entry.
 func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
+	r.entryBytes = len(data)
 	b := &logv1.Batch{}
 	f := fieldReader{data: data, repeated: batchCommands}
 	for f.next() {
@@ -275,7 +277,7 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 		case 4<<3 | varintField:
 			into.Priority = int32(f.number)
 		case 5<<3 | bytesField:
-			if into.Payload = f.bytes; !r.Borrow || len(f.bytes) < leastLarge {
+			if into.Payload = f.bytes; !r.Borrow || len(f.bytes) < max(leastLarge, r.entryBytes/5) {
 				into.Payload = f.copied()
 			}
 		case 6<<3 | varintField:

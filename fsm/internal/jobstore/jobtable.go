@@ -42,6 +42,7 @@ type Table struct {
 	packed   uint64       // the pages before this one are
 	sweeping bool         // sweep has work, from page swept on
 	swept    uint64
+	fresh    freshPayloads
 }
 
 const recentPages = 64
@@ -64,6 +65,7 @@ func (t *Table) Copy() *Table {
 	next := *t
 	next.pages, next.owner, next.scratch = t.pages.Copy(), new(tableOwner), nil
 	next.segments, next.isCopy = t.segments.Copy(), true
+	next.fresh = freshPayloads{}
 	t.owner = new(tableOwner)
 	return &next
 }
@@ -216,8 +218,10 @@ func (t *Table) Kind(id uint64) string {
 // Whole fills in the payload of a record that was found, and returns its job.
 func (t *Table) Whole(r *Record) *logv1.Job {
 	if len(r.Job.Payload) != r.Payload { // then the record was decoded for the caller, who may change it
-		page, slot := placeOf(r.Job.Id)
-		r.Job.Payload = t.on(page).payload(slot)
+		if r.Job.Payload = t.fresh.find(r.Job.Id, r.Payload); r.Job.Payload == nil {
+			page, slot := placeOf(r.Job.Id)
+			r.Job.Payload = t.on(page).payload(slot)
+		}
 	}
 	return r.Job
 }
@@ -242,7 +246,7 @@ func (t *Table) Set(r *Record) {
 			t.complete(t.filling)
 			t.filling = page
 		}
-		t.keepPayload(p, slot, r.Job.Payload)
+		t.keepPayload(p, r.Job.Id, r.Job.Payload)
 		t.index(r)
 	}
 	t.clear(p, slot)

@@ -297,6 +297,56 @@ func TestReplacedPayloadsAreFreed(t *testing.T) {
 	}
 }
 
+// TestFreshPayloads: the newest large payloads are not read back, and an outdated one is never returned.
+func TestFreshPayloads(t *testing.T) {
+	jobs := NewTable(&heapStore{})
+	jobs.maxLoose = 3 * leastLarge
+	set := func(id uint64, payload []byte) {
+		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: payload}, Payload: len(payload)})
+	}
+	check := func(id uint64, want []byte, cached bool) {
+		t.Helper()
+		r, _ := jobs.Find(id)
+		if got := jobs.Whole(r).Payload; !bytes.Equal(got, want) || (&got[0] == &want[0]) != cached {
+			t.Errorf("job %d: payload of %d bytes, starting with %d; cached: %v", id, len(got), got[0], &got[0] == &want[0])
+		}
+	}
+	var payloads [][]byte
+	for id := range uint64(5) {
+		payloads = append(payloads, bytes.Repeat([]byte{byte(id)}, leastLarge))
+		set(id+1, payloads[id])
+	}
+	for id := range uint64(5) {
+		check(id+1, payloads[id], id >= 2)
+	}
+	for _, next := range [][]byte{payloads[0], []byte("small")} {
+		jobs.ReplacePayload(5, next)
+		set(5, next)
+		check(5, next, true)
+	}
+}
+
+// TestBorrowedPayloads: only a payload that is a large part of its entry keeps the entry alive.
+func TestBorrowedPayloads(t *testing.T) {
+	e := &logv1.Enqueue{}
+	for _, size := range []int{100, leastLarge, 10 * leastLarge} {
+		e.Jobs = append(e.Jobs, &logv1.NewJob{Payload: bytes.Repeat([]byte{1}, size)})
+	}
+	for _, borrow := range []bool{false, true} {
+		data, _ := proto.Marshal(&logv1.Batch{Commands: []*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: e}}}})
+		batch, err := (&BatchReader{Borrow: borrow}).Read(data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		clear(data)
+		for i, job := range batch.Commands[0].GetEnqueue().Jobs {
+			if shared := job.Payload[0] == 0; shared != (borrow && i == 2) {
+				t.Errorf("borrow %v: a payload of %d bytes points into the entry: %v", borrow, len(job.Payload), shared)
+			}
+		}
+	}
+}
+
 // TestOldestPayloadsArePacked: the newest stay in memory, as their jobs are often claimed at once.
 func TestOldestPayloadsArePacked(t *testing.T) {
 	jobs := NewTable(&heapStore{})

@@ -58,6 +58,35 @@ func (p *jobPage) payload(slot int) []byte {
 	return nil
 }
 
+// freshPayloads caches the newest large payloads, because their jobs are often claimed immediately.
+type freshPayloads struct {
+	list  []freshPayload // oldest first
+	bytes int
+}
+
+type freshPayload struct {
+	id   uint64
+	data []byte
+}
+
+func (f *freshPayloads) add(id uint64, data []byte, maxBytes int) {
+	f.list = append(f.list, freshPayload{id, data})
+	for f.bytes += len(data); f.bytes > maxBytes; f.list = f.list[1:] {
+		f.bytes -= len(f.list[0].data)
+		f.list[0] = freshPayload{}
+	}
+}
+
+// find returns the current payload of a job, which has the given size, or nil.
+func (f *freshPayloads) find(id uint64, size int) []byte {
+	for i := len(f.list) - 1; i >= 0 && size >= leastLarge; i-- {
+		if f.list[i].id == id {
+			return f.list[i].data
+		}
+	}
+	return nil
+}
+
 // pagePayloads reads the payloads of one page after another into the same buffer.
 type pagePayloads struct {
 	of     [pageJobs][]byte // by slot; valid until the next read
@@ -109,11 +138,13 @@ func (p *jobPage) unpackSparse() (size int) {
 	return size
 }
 
-func (t *Table) keepPayload(p *jobPage, slot int, payload []byte) {
+func (t *Table) keepPayload(p *jobPage, id uint64, payload []byte) {
+	_, slot := placeOf(id)
 	if len(payload) == 0 {
 		return
 	}
 	if len(payload) >= leastLarge && t.store != nil {
+		t.fresh.add(id, payload, t.maxLoose)
 		if stored := t.store.Keep([][]byte{payload}); stored != nil {
 			packed := &packedPayloads{StoredPayloads: stored}
 			for next := slot + 1; next <= pageJobs; next++ {
@@ -150,7 +181,7 @@ func (t *Table) ReplacePayload(id uint64, payload []byte) {
 		}
 	}
 	p.packed = pieces
-	if t.keepPayload(p, slot, payload); page < t.packed { // complete does not return to this page
+	if t.keepPayload(p, id, payload); page < t.packed { // complete does not return to this page
 		t.pack(p)
 	}
 }
