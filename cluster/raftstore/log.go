@@ -62,9 +62,9 @@ func (s *failStop) watch(what string) (done func()) {
 	})
 }
 
-// logCacheBytes bounds the cache by bytes, since entries differ in size. The largest usual entry fits 8 times. For a
-// follower that is further behind, entries are read from the disk.
-const logCacheBytes = 2 << 20
+// The cache holds logCacheBytes, but at least logCacheEntries. Raft reads the previous entry for every
+// request, and the slower follower is usually a few entries behind. Older entries come from the disk.
+const logCacheBytes, logCacheEntries = 2 << 20, 6
 
 // logCache keeps the newest entries in memory, for the replication to followers that are almost caught up.
 type logCache struct {
@@ -105,7 +105,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 		c.bytes += cost(log)
 	}
 	drop := 0
-	for ; c.bytes > logCacheBytes && drop < len(c.entries)-1; drop++ {
+	for ; c.bytes > logCacheBytes && drop < len(c.entries)-logCacheEntries; drop++ {
 		c.bytes -= cost(c.entries[drop])
 		c.entries[drop] = nil // the slice below keeps the array alive
 	}

@@ -67,11 +67,14 @@ func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	store := raft.NewInmemStore()
 	c := newLogCache(store)
 	for i := range uint64(200) {
-		if err := c.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 1<<20)}); err != nil {
+		if err := c.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 1<<20>>(i/100*4))}); err != nil {
 			t.Fatal(err)
 		}
+		if i == 99 && len(c.entries) != logCacheEntries {
+			t.Errorf("the cache holds %d large entries", len(c.entries))
+		}
 	}
-	if c.bytes > logCacheBytes || len(c.entries) < logCacheBytes>>20-1 {
+	if c.bytes > logCacheBytes || len(c.entries) < logCacheBytes>>16-1 {
 		t.Errorf("the cache holds %d bytes in %d entries", c.bytes, len(c.entries))
 	}
 	for _, index := range []uint64{1, 100, 170, 200} {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/diskio"
 )
 
 const (
@@ -19,6 +20,8 @@ const (
 	zeroAheadBytes = 256 << 10
 	// maxSmallWriteBytes: for a larger write, writing its blocks twice costs more than it saves.
 	maxSmallWriteBytes = 32 << 10
+	// A large write is split at multiples of writeStepBytes, into steps of up to twice that size.
+	writeStepBytes = 128 << 10
 	// sectorBytes is the smallest unit that a disk loses.
 	sectorBytes = 512
 )
@@ -131,7 +134,7 @@ func (f *segmentFile) WriteAt(data []byte, offset int64) (n int, err error) {
 		data = append(slices.Clip(data), endMark...)
 	}
 	err = f.disk.withReserve(func() error {
-		n, err = f.File.WriteAt(data, offset)
+		n, err = f.writeInSteps(data, offset)
 		return err
 	})
 	end := offset + int64(n)
@@ -144,6 +147,18 @@ func (f *segmentFile) WriteAt(data []byte, offset int64) (n int, err error) {
 		f.written += int64(ahead)
 	}
 	return n, nil
+}
+
+// writeInSteps lets the disk start on a large write while the rest is still being copied.
+func (f *segmentFile) writeInSteps(data []byte, offset int64) (written int, err error) {
+	for {
+		at := offset + int64(written)
+		n, err := f.File.WriteAt(data[written:min(len(data), written+int(2*writeStepBytes-at%writeStepBytes))], at)
+		if written += n; err != nil || written == len(data) {
+			return written, err
+		}
+		diskio.StartWriteBack(f.File, at, int64(n))
+	}
 }
 
 // Sync makes all writes durable. The name of the file is durable since createSegment.

@@ -24,6 +24,11 @@ func WriteBack(file *os.File, offset, size int64) error {
 	return syncRange(file, offset, size, unix.SYNC_FILE_RANGE_WRITE)
 }
 
+// StartWriteBack starts writing a range to the disk, without waiting. It leaves errors for the next sync to report.
+func StartWriteBack(file *os.File, offset, size int64) {
+	_ = syncRange(file, offset, size, unix.SYNC_FILE_RANGE_WRITE)
+}
+
 func syncRange(file *os.File, offset, size int64, flags int) error {
 	conn, err := file.SyscallConn()
 	if err != nil {

@@ -15,3 +15,6 @@ func Allocated(info fs.FileInfo) int64 { return info.Size() }
 
 // Evict leaves the page cache as it is.
 func Evict(*os.File, int64, int64) {}
+
+// StartWriteBack does nothing outside Linux.
+func StartWriteBack(*os.File, int64, int64) {}
