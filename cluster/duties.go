@@ -38,6 +38,8 @@ type leadership struct {
 	want   int
 	// outputDue is the earliest time for a batch that has only output.
 	outputDue time.Time
+	// smallJobs is when a small enqueue was last proposed.
+	smallJobs time.Time
 	// flying are the commands of the batch in flight.
 	flying []*pending
 	// inHandOff: raft refused the last batch because of a transfer of leadership.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,6 +18,10 @@ const (
 	packCommands = 1024
 	// packBytes limits a batch too. See batch.takes for what may exceed both limits.
 	packBytes = 256 << 10
+	// Larger batches write more bytes per second, but small jobs have to wait for them. So bulkBytes replaces packBytes
+	// only when no small enqueue has come for bulkAfter.
+	bulkBytes = 5 * packBytes
+	bulkAfter = 10 * time.Second
 	// maxQueued commands and maxQueuedBytes wait on the leader; then callers are told to come back later.
 	maxQueued      = 16_384
 	maxQueuedBytes = 64 << 20
@@ -224,6 +229,7 @@ type batch struct {
 	readers []chan read
 
 	weight, bytes int
+	maxBytes      int
 	riders        int  // commands at the front for which nobody gathers: output, and a fire
 	outputs       int  // those of them that are output
 	hasTurn       bool // a command that waited for its turn has joined, other than a rider
@@ -233,7 +239,18 @@ type batch struct {
 
 // takes reports whether a command may join. Direct commands always do, and so does one other command of any size.
 func (b *batch) takes(p *pending) bool {
-	return p.direct || !b.hasTurn || b.weight+p.weight <= packCommands && b.bytes+p.bytes <= packBytes
+	return p.direct || !b.hasTurn || b.weight+p.weight <= packCommands && b.bytes+p.bytes <= b.maxBytes
+}
+
+// newBatch returns an empty batch with its size limit. The caller holds mu.
+func (l *leadership) newBatch() *batch {
+	if slices.ContainsFunc(l.normal.direct, func(p *pending) bool { return p.addsJobs }) {
+		l.smallJobs = time.Now()
+	}
+	if time.Since(l.smallJobs) > bulkAfter {
+		return &batch{maxBytes: bulkBytes}
+	}
+	return &batch{maxBytes: packBytes}
 }
 
 func (b *batch) add(p *pending) {
@@ -248,7 +265,7 @@ func (b *batch) add(p *pending) {
 func (l *leadership) pack() *batch {
 	l.mu.Lock()
 	defer l.unlock()
-	b := &batch{}
+	b := l.newBatch()
 	l.takeLazy(b, l.hasOther() || !time.Now().Before(l.nextTick))
 	l.node.View(func(m *fsm.Machine) {
 		l.look(m)

@@ -41,6 +41,7 @@ func blocked(t *testing.T) *leadership {
 	t.Helper()
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	l := &leadership{node: w.nodes[0], work: make(chan struct{}, 1), gathered: make(chan struct{}, 1), parking: newParking()}
+	l.smallJobs = time.Now().Add(time.Hour) // so that packBytes applies
 	l.rules.Store(fsm.Rules)
 	l.ctx, l.cancel = context.WithCancel(t.Context())
 	t.Cleanup(l.cancel)

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -67,6 +68,29 @@ func TestSmallCommandsPassLargeOnes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestBatchesGrowWithoutSmallJobs: only small enqueues keep batches short, and only for a while.
+func TestBatchesGrowWithoutSmallJobs(t *testing.T) {
+	l := blocked(t)
+	l.smallJobs = time.Time{}
+	for range 30 {
+		submitted(t, l, upload("", 7, "u", 200<<10))
+	}
+	want := func(when string, commands int) {
+		t.Helper()
+		if b := l.pack(); len(b.pending) != commands {
+			t.Errorf("%s: a batch of %d commands, want %d", when, len(b.pending), commands)
+		}
+	}
+	submitted(t, l, finish(8, 1))
+	want("with a finish", 1+6)
+	submitted(t, l, enqueue(1))
+	want("with a small job", 1+1)
+	l.smallJobs = time.Now().Add(time.Hour)
+	want("soon after it", 1)
+	l.smallJobs = time.Now().Add(-bulkAfter - time.Second)
+	want("long after it", 6)
 }
 
 // TestKeysShareByBytes: busy API keys get the same bytes, however large their commands and however many their sessions are.
