@@ -63,10 +63,11 @@ func (q *natsQueue) stream(ctx context.Context, answers []*answer) error {
 }
 
 // subscribe creates a consumer. NATS places it on a random replica, so onLeader takes three tries on average.
+// Soon after their start, the servers may never choose the leader. The last try is then kept.
 func (q *natsQueue) subscribe(ctx context.Context, js nats.JetStreamContext, subject string, onLeader bool, read nats.MsgHandler) error {
-	for ctx.Err() == nil {
+	for tries := 1; ctx.Err() == nil; tries++ {
 		subscription, err := js.Subscribe(subject, read, nats.OrderedConsumer(), nats.BindStream(q.name))
-		if err != nil || !onLeader {
+		if err != nil || !onLeader || tries == 30 {
 			return err
 		}
 		info, err := subscription.ConsumerInfo()

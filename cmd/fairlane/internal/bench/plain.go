@@ -123,11 +123,11 @@ func (c *plainConn) call(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := io.ReadAll(res.Body)
-	if err != nil {
+	answer := bytes.NewBuffer(make([]byte, 0, max(0, min(res.ContentLength, 4<<20))+bytes.MinRead))
+	if _, err := answer.ReadFrom(res.Body); err != nil {
 		return nil, err
 	}
-	res.Body = io.NopCloser(bytes.NewReader(answer))
+	res.Body = io.NopCloser(answer)
 	return res, nil
 }
 
