@@ -35,6 +35,7 @@ type commits struct {
 	mu        sync.Mutex
 	followers map[raft.ServerID]*follower
 	timer     *time.Timer // of review; nil before the first
+	due       time.Time   // of the timer; zero: it may be set to any time
 	// awaited is the last entry that readers of output should get immediately.
 	awaited uint64
 	// The entries after outputFrom, up to outputTo, have only output.
@@ -68,7 +69,7 @@ func (c *commits) output(index uint64, only, last bool) {
 		if index != c.outputTo+1 {
 			c.outputFrom = index - 1
 		}
-		c.outputTo = index
+		c.outputTo, c.due = index, time.Time{} // Postponing the timer saves a wake-up.
 	}
 	c.review()
 }
@@ -148,23 +149,27 @@ func (c *commits) review() {
 			next = wait
 		}
 	}
-	c.reviewIn(next)
+	if next > 0 {
+		c.reviewIn(next)
+	}
 }
 
-// reviewIn sets the timer, or stops it for 0. The caller holds mu.
+// reviewIn sets the timer, unless it fires earlier anyway: each change can wake a thread. The caller holds mu.
 func (c *commits) reviewIn(d time.Duration) {
-	switch {
-	case c.timer != nil && d == 0:
-		c.timer.Stop()
-	case c.timer != nil:
-		c.timer.Reset(d)
-	case d > 0:
-		c.timer = time.AfterFunc(d, func() {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.review()
-		})
+	due := time.Now().Add(d)
+	if !c.due.IsZero() && c.due.Before(due) {
+		return
 	}
+	if c.due = due; c.timer != nil {
+		c.timer.Reset(d)
+		return
+	}
+	c.timer = time.AfterFunc(d, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.due = time.Time{}
+		c.review()
+	})
 }
 
 // tell a follower what is committed. If the request is lost, it counts as told: Raft repeats it.
