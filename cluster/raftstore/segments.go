@@ -20,6 +20,9 @@ const (
 	zeroAheadBytes = 256 << 10
 	// maxSmallWriteBytes: for a larger write, writing its blocks twice costs more than it saves.
 	maxSmallWriteBytes = 32 << 10
+	// After a large write, zeros are written again only after smallWritesInRow small ones. Another large
+	// write would replace them unused.
+	smallWritesInRow = 8
 	// A large write is split at multiples of writeStepBytes, into steps of up to twice that size.
 	writeStepBytes = 128 << 10
 	// sectorBytes is the smallest unit that a disk loses.
@@ -122,9 +125,10 @@ func (s *segmentFiles) OpenWriter(dir, name string) (types.WritableFile, error) 
 // With blocks that were filled with zeros before, fdatasync has only the data to write.
 type segmentFile struct {
 	*os.File
-	disk    *Disk
-	size    int64 // as preallocated
-	written int64 // end of all that this process wrote, zeros included
+	disk       *Disk
+	size       int64 // as preallocated
+	written    int64 // end of all that this process wrote, zeros included
+	afterLarge int   // counts down from smallWritesInRow
 }
 
 // WriteAt appends: raft-wal needs nothing after the end of a write, and reads zeros as the end of the log.
@@ -138,11 +142,16 @@ func (f *segmentFile) WriteAt(data []byte, offset int64) (n int, err error) {
 		return err
 	})
 	end := offset + int64(n)
-	if n = min(n, size); err != nil || end <= f.written {
+	if n = min(n, size); n > maxSmallWriteBytes {
+		f.afterLarge = smallWritesInRow
+	} else {
+		f.afterLarge = max(f.afterLarge-1, 0)
+	}
+	if err != nil || end <= f.written {
 		return n, err
 	}
 	f.written = end
-	if n <= maxSmallWriteBytes && end < f.size {
+	if f.afterLarge == 0 && end < f.size {
 		ahead, _ := f.File.WriteAt(zeros[:min(zeroAheadBytes, f.size-end)], end) // only an optimization
 		f.written += int64(ahead)
 	}

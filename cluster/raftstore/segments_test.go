@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -69,7 +70,8 @@ func TestSegmentsAreUnchanged(t *testing.T) {
 	}
 }
 
-// TestZerosAhead: zeros follow a small write that reaches new blocks, and never make the file longer.
+// TestZerosAhead: zeros follow a small write that reaches new blocks, unless a large one was recent. They
+// never make the file longer.
 func TestZerosAhead(t *testing.T) {
 	const size = 2 * zeroAheadBytes
 	path := filepath.Join(t.TempDir(), "segment")
@@ -82,9 +84,12 @@ func TestZerosAhead(t *testing.T) {
 	}
 	defer file.Close()
 	end := 0
-	for _, c := range []struct{ write, zeros int }{
-		{100, zeroAheadBytes}, {100, zeroAheadBytes - 100}, {zeroAheadBytes, 0}, {100, zeroAheadBytes - 300},
-	} {
+	type step struct{ write, zeros int }
+	steps := []step{{100, zeroAheadBytes}, {100, zeroAheadBytes - 100}, {zeroAheadBytes, 0}}
+	for range smallWritesInRow - 1 {
+		steps = append(steps, step{10, 0})
+	}
+	for _, c := range append(steps, step{10, zeroAheadBytes - 200 - 10*smallWritesInRow}) {
 		if _, err := file.WriteAt(bytes.Repeat([]byte{1}, c.write), int64(end)); err != nil {
 			t.Fatal(err)
 		}
@@ -92,6 +97,28 @@ func TestZerosAhead(t *testing.T) {
 		data, err := os.ReadFile(path)
 		if ones, got := bytes.Count(data, []byte{1}), bytes.Count(data, []byte{0}); err != nil || len(data) != size || ones != end || got != c.zeros {
 			t.Fatalf("%d bytes with %d of data and %d zeros, want %d, %d and %d (%v)", len(data), ones, got, size, end, c.zeros, err)
+		}
+	}
+}
+
+// TestLargeWriteInSteps: it has the same bytes, wherever it starts and ends.
+func TestLargeWriteInSteps(t *testing.T) {
+	const size = 8 * writeStepBytes
+	data := make([]byte, 5*writeStepBytes)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	for _, c := range []struct{ offset, size int }{{0, 2*writeStepBytes + 8}, {writeStepBytes - 8, len(data)}, {8, 4*writeStepBytes - 16}} {
+		path, want := filepath.Join(t.TempDir(), "segment"), make([]byte, size)
+		if err := os.WriteFile(path, want, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		file, err := new(segmentFiles).OpenWriter(filepath.Split(path))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, err := file.WriteAt(data[:c.size], int64(c.offset))
+		copy(want[c.offset:], data[:c.size])
+		if got, _ := os.ReadFile(path); errors.Join(err, file.Close()) != nil || n != c.size || !bytes.Equal(got, want) {
+			t.Errorf("%+v: %d bytes were written, or the file differs (%v)", c, n, err)
 		}
 	}
 }
