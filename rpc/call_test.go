@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -92,6 +93,10 @@ func TestPlainCalls(t *testing.T) {
 		c.handler(s, options...).ServeHTTP(w, sent)
 		_, connects := w.Header()["Accept-Encoding"]
 		w.Header().Del("Accept-Encoding")
+		if length := w.Header().Get("Content-Length"); !connects && w.Body.Len() > maxUnchunked && length != strconv.Itoa(w.Body.Len()) {
+			t.Errorf("a response of %d bytes has the length %q", w.Body.Len(), length)
+		}
+		w.Header().Del("Content-Length") // Connect leaves it to net/http
 		return w, connects
 	}
 	for name, r := range requests {
