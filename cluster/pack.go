@@ -211,7 +211,7 @@ func (l *leadership) hasOther() bool {
 	return l.queued() > 0 || l.fires.next != nil || len(l.readers) > 0 || l.hasWakes()
 }
 
-// lazyWait is how much longer output waits for a batch of its own; noTick if there is none. The caller holds mu.
+// lazyWait is how much longer output waits for a batch of its own; noTick if no output is queued. The caller holds mu.
 func (l *leadership) lazyWait() time.Duration {
 	switch {
 	case l.lazy.first() == nil:

@@ -13,7 +13,7 @@ import (
 
 var zeroPayload = make([]byte, 1<<20)
 
-// upload is an enqueue of one job. Session 0 is none.
+// upload returns an enqueue of one job, without a session if session is 0.
 func upload(key string, session uint64, user string, size int) *logv1.Command {
 	c := enqueue(1)
 	job := c.GetEnqueue().GetJobs()[0]

@@ -8,7 +8,7 @@ import (
 // pulse is the part of a session that changes with nearly every call. Change it only through
 // Machine.ownPulse, because snapshots share it.
 type pulse struct {
-	heard   int64    // lease clock of the last sign of life
+	heard   int64    // lease clock at the last request
 	lowest  uint64   // lowest number still unanswered; it only rises
 	answers []answer // by number
 }

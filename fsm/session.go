@@ -64,7 +64,7 @@ func (m *Machine) touch(id uint64) (*session, *logv1.Refusal) {
 	return live.session, nil
 }
 
-// hear finds a live session and notes the sign of life, or says why there is none.
+// hear records a request of a live session, or returns why the session is not live.
 func (m *Machine) hear(id uint64) (*sessionLive, *logv1.Refusal) {
 	live := m.live[id]
 	if live == nil {

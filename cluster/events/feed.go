@@ -164,7 +164,7 @@ func (f *Feed) Dispatch(ctx context.Context) {
 	}
 }
 
-// WatchesJobs reports whether somebody is waiting for a job or its output at this node.
+// WatchesJobs reports whether a client is waiting for a job or its output at this node.
 func (f *Feed) WatchesJobs() bool { return f.kinds[WatchJobs].all.Load() > 0 }
 
 // dispatchRound pokes the watches of what happened since the last round. more: events are left for another one.
