@@ -195,7 +195,7 @@ func patient(t *testing.T) (w *world, leader *Node) {
 	})
 	l := leader.leading.Load()
 	l.idle.Store(int64(time.Hour))
-	l.patience.Store(int64(10 * time.Second))
+	l.patience.Store(int64(idleLeader / 2)) // The watchdog ends a leader that waits longer than idleLeader.
 	return w, leader
 }
 
@@ -230,10 +230,13 @@ func TestGatheredJobTakesAboutOneEntry(t *testing.T) {
 	session := w.worker(leader, "worker", 1)
 	jobs := testenv.Size(100, 500)
 	before := leader.raft.LastIndex()
+	// The producer continues until the worker is done, or the proposer would wait for it in vain.
+	working, done := context.WithCancel(t.Context())
 	together(2, func(i int) {
 		if i == 0 {
-			produce(t, leader, jobs)
+			produce(working, t, leader)
 		} else {
+			defer done()
 			work(t, leader, session, jobs)
 		}
 	})
@@ -244,9 +247,10 @@ func TestGatheredJobTakesAboutOneEntry(t *testing.T) {
 	}
 }
 
-func produce(t *testing.T, n *Node, jobs int) {
-	for range jobs {
-		if _, err := n.Propose(t.Context(), enqueue(1)); err != nil {
+// produce enqueues one job at a time until ctx ends.
+func produce(ctx context.Context, t *testing.T, n *Node) {
+	for ctx.Err() == nil {
+		if _, err := n.Propose(ctx, enqueue(1)); err != nil && ctx.Err() == nil {
 			t.Error(err)
 			return
 		}
