@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"encoding/json"
 	"math"
 	"net"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -193,7 +193,7 @@ func (f *fields) bytes(field string, length, most int) {
 
 func (f *fields) jsonPayload(field, text string) {
 	f.bytes(field, len(text), fsm.MaxPayloadBytes)
-	if f.err == nil && !json.Valid([]byte(text)) {
+	if f.err == nil && !codec.ValidJSON(text) {
 		f.wrong(field, strconv.Quote(text), `specify JSON text as a string, such as "{\"a\":1}", or put other bytes in the data field`)
 	}
 }

@@ -5,10 +5,8 @@ package codec
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -68,12 +66,7 @@ func (JSON) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// protojson varies its white space between builds.
-	compact := bytes.NewBuffer(slices.Grow(dst, len(text)))
-	if err := json.Compact(compact, text); err != nil {
-		return nil, err
-	}
-	return compact.Bytes(), nil
+	return appendCompact(dst, text), nil // protojson varies its white space between builds.
 }
 
 func (c JSON) MarshalStable(message any) ([]byte, error) { return c.Marshal(message) }
