@@ -28,9 +28,9 @@ const (
 	// maxUrgent heartbeats, finishes, releases and cancels wait; then their callers wait for room. They are never shed.
 	maxUrgent = 65_536
 	// After a batch with output, more output waits for as long as that batch took, but at most maxOutputRest and only until
-	// coalesceBytes wait. It joins any batch that leaves earlier. So an idle cluster commits output immediately, and output
-	// alone keeps the log of a busy one occupied for about half of the time.
-	maxOutputRest = 10 * time.Millisecond
+	// coalesceBytes wait. It joins any batch that leaves earlier. So an idle cluster commits output immediately, and a busy
+	// one collects more for each batch. A longer rest saves little: during a slow batch, much is collected anyway.
+	maxOutputRest = time.Millisecond
 	coalesceBytes = 64 << 10
 	// lazyWeight and lazyBytes are the part of an entry that riding output may take.
 	lazyWeight = packCommands / 2
