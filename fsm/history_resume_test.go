@@ -103,7 +103,7 @@ func (h *history) retryFresh() *logv1.Command {
 // in histories that mix resumable jobs with keys, quotas, limits, holds, schedules and batches.
 func TestResumableJobsBesideEveryFeature(t *testing.T) {
 	seen := map[string]int{}
-	eachCoveringSeed(t, func(seed uint64) error {
+	eachCoveringSeed(t, *histories, func(seed uint64) error {
 		h, m, parked := newHistory(seed), fsm.New(), parkedLanes{}
 		h.resumes = true
 		for range *batches {

@@ -26,7 +26,7 @@ func TestResumablePipelinePromises(t *testing.T) {
 func checkPipelinePromises(t *testing.T, resumes bool, wanted ...string) {
 	seen := map[string]int{}
 	seeds := max(*histories/5, 1)
-	eachOfSeeds(t, seeds, func(seed uint64) (err error) {
+	eachCoveringSeed(t, seeds, func(seed uint64) (err error) {
 		defer func() {
 			switch why := recover().(type) {
 			case nil:

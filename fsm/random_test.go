@@ -32,11 +32,11 @@ func eachOfSeeds(t *testing.T, count int, run func(seed uint64) error) {
 	runSeeds(t, testenv.Seeds(t, count), run)
 }
 
-// eachCoveringSeed is eachSeed for a test that requires rare situations to occur. New seeds can
+// eachCoveringSeed is eachOfSeeds for a test that requires rare situations to occur. New seeds can
 // miss one by chance, so the fixed seeds always run too.
-func eachCoveringSeed(t *testing.T, run func(seed uint64) error) {
-	seeds := testenv.Seeds(t, *histories)
-	for i := range uint64(*histories) {
+func eachCoveringSeed(t *testing.T, count int, run func(seed uint64) error) {
+	seeds := testenv.Seeds(t, count)
+	for i := range uint64(count) {
 		if !slices.Contains(seeds, i+1) {
 			seeds = append(seeds, i+1)
 		}
@@ -57,7 +57,7 @@ func runSeeds(t *testing.T, seeds []uint64, run func(seed uint64) error) {
 // looks at what reads say of the state, and at what wakes parked claims.
 func TestNaive(t *testing.T) {
 	seen := map[string]int{}
-	eachCoveringSeed(t, func(seed uint64) error {
+	eachCoveringSeed(t, *histories, func(seed uint64) error {
 		h, m, n := newHistory(seed), fsm.New(), newNaive()
 		trail, parked := []string{}, parkedLanes{}
 		h.noRepairs, h.resumes = true, false

@@ -195,7 +195,7 @@ func (s *still) comesNext(job fsm.JobID, session uint64, lane uint32, ahead int6
 func TestWhyIsTrue(t *testing.T) {
 	constraints, changes, states := map[fsm.ConstraintKind]int{}, map[fsm.ChangeKind]int{}, map[logv1.State]int{}
 	asked, left := 0, 0
-	eachCoveringSeed(t, func(seed uint64) error {
+	eachCoveringSeed(t, *histories, func(seed uint64) error {
 		h, m := newCoordinated(seed), fsm.New()
 		h.links, h.resumes = nil, false // an answer assumes that no other job becomes due; see sameLinks for blocked jobs
 		if h.theme == ofRoom {          // coordinators would hold most jobs back
