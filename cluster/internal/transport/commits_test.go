@@ -102,18 +102,26 @@ func TestReadersOfOutputHearFirst(t *testing.T) {
 				leader := g.leader()
 				follower := g.members[(slices.Index(g.members, leader)+1)%3]
 				follower.readers.Store(c.readers)
+				// If writes took no time, one follower could commit an entry before it is sent to the other,
+				// which would then get the entry and its commit in one request.
+				for _, m := range g.members {
+					if m != leader {
+						m.writeTime.Store(int64(time.Millisecond))
+					}
+				}
 				for range 3 {
-					began, entry := time.Now(), leader.Apply([]byte("x"), 0)
+					entry := leader.Apply([]byte("x"), 0)
 					if err := entry.Error(); err != nil {
 						g.t.Fatal(err)
 					}
+					committed := time.Now()
 					if c.output {
 						leader.wire.OutputCommitted(entry.Index(), c.only, c.last)
 					}
 					for synctest.Wait(); follower.CommitIndex() < entry.Index(); synctest.Wait() {
 						time.Sleep(time.Millisecond)
 					}
-					if took := time.Since(began); took != c.want {
+					if took := time.Since(committed); took != c.want {
 						g.t.Errorf("the follower learned of the commit after %v, want %v", took, c.want)
 					}
 				}
