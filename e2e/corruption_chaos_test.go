@@ -39,7 +39,8 @@ func TestCorruptionChaos(t *testing.T) {
 				NodeEnv: func(node int) []string { return []string{"FAIRLANE_SCRUB_PAUSE=" + []string{"1h", "200ms"}[node%2]} },
 			})}
 			var cancel context.CancelFunc
-			c.ctx, cancel = context.WithTimeout(t.Context(), time.Duration(rounds)*time.Minute)
+			// This only ends a hang. With the race detector on a busy machine, a round can take a minute.
+			c.ctx, cancel = context.WithTimeout(t.Context(), time.Duration(rounds)*4*time.Minute)
 			defer cancel()
 			c.play(rounds)
 		})
