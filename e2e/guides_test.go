@@ -25,9 +25,17 @@ var testedElsewhere = []string{
 	"../docs/howto/web-server.md",      // sdk/js/test/web.test.ts
 }
 
-// TestGuides runs the tutorial, the how-to guides and the examples' READMEs as written, and compares
-// the output with what each page shows. Each page gets its own network and process namespaces, so
-// it can use the default ports and leaves no process behind.
+const featurePages = "../docs/features/"
+
+// runningCluster is what the feature pages assume that the reader has done.
+var runningCluster = []guideStep{
+	{commands: "fairlane dev\n"},
+	{commands: "export FAIRLANE_ENDPOINTS=127.0.0.1:7171,127.0.0.1:7172,127.0.0.1:7173\n"},
+}
+
+// TestGuides runs the tutorial, the feature pages, the how-to guides and the examples' READMEs as
+// written, and compares the output with what each page shows. Each page gets its own network and
+// process namespaces, so it can use the default ports and leaves no process behind.
 func TestGuides(t *testing.T) {
 	testenv.Long(t)
 	testenv.Linux(t, "namespaces")
@@ -42,7 +50,7 @@ func TestGuides(t *testing.T) {
 		testenv.Unprivileged(t, "permission to create namespaces")
 	}
 	t.Parallel()
-	for _, pattern := range []string{"../docs/tutorial.md", "../docs/howto/*.md", "../examples/*/README.md"} {
+	for _, pattern := range []string{"../docs/tutorial.md", featurePages + "*.md", "../docs/howto/*.md", "../examples/*/README.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("no page matches %s: %v", pattern, err)
@@ -76,6 +84,9 @@ func followGuide(t *testing.T, path string) {
 	steps, files := parseGuide(string(page))
 	if !slices.ContainsFunc(steps, func(step guideStep) bool { return len(step.output) > 0 }) {
 		t.Fatal("the page has no sh block followed by a text block with its output")
+	}
+	if strings.HasPrefix(path, featurePages) {
+		steps = slices.Concat(runningCluster, steps)
 	}
 	dir, env := readerCheckout(t, path)
 	for name, text := range files {
@@ -129,7 +140,7 @@ func readerCheckout(t *testing.T, page string) (dir string, env []string) {
 		for _, name := range []string{"go.mod", "go.sum", "client", "internal", "proto"} {
 			links[name] = filepath.Join(repository, name)
 		}
-	case strings.HasPrefix(page, "../docs/howto/"): // The tutorial installs the SDK itself.
+	case strings.HasPrefix(page, "../docs/howto/"), strings.HasPrefix(page, featurePages): // The tutorial installs the SDK itself.
 		python, err := exec.Command("python3", "-c", "import sys; print(sys.executable, end='')").Output()
 		must(err)
 		links["bin/python"] = string(python)

@@ -19,19 +19,23 @@ const documentAddress = "127.0.0.1:7171"
 // curlMethod finds the method that a command calls.
 var curlMethod = regexp.MustCompile(`/fairlane\.v1\.\w+/\w+`)
 
-// TestDocumentedCurl runs the curl commands of docs/http-api.md against a fresh cluster, in their order, each at another node. All
+// TestDocumentedCurl runs the curl commands of the API's pages against a fresh cluster, in their order, each at another node. All
 // must be answered with success, or with events if it asks for a stream.
 func TestDocumentedCurl(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "curl", "install curl")
 	t.Parallel()
-	document, err := os.ReadFile("../docs/http-api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	commands := curlCommands(string(document))
-	if len(commands) == 0 {
-		t.Fatal("docs/http-api.md shows no curl command")
+	var commands []string
+	for _, path := range []string{"../docs/http-api.md", "../docs/streaming-http.md"} {
+		document, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := curlCommands(string(document))
+		if len(found) == 0 {
+			t.Fatalf("%s shows no curl command", path)
+		}
+		commands = append(commands, found...)
 	}
 	cluster := harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)

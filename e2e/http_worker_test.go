@@ -33,7 +33,7 @@ def note(job):
 
 `
 
-// httpWorker is the worker of docs/http-api.md as a process.
+// httpWorker is the worker of docs/http-worker.md as a process.
 type httpWorker struct {
 	*exec.Cmd
 	out   *printed
@@ -43,13 +43,13 @@ type httpWorker struct {
 // documentedWorker writes the worker that the page shows into dir, and gives its path.
 func documentedWorker(t *testing.T, dir string) string {
 	t.Helper()
-	page, err := os.ReadFile("../docs/http-api.md")
+	page, err := os.ReadFile("../docs/http-worker.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	block := regexp.MustCompile("(?s)```python\n(.*?)```").FindSubmatch(page)
 	if block == nil {
-		t.Fatal("docs/http-api.md shows no worker")
+		t.Fatal("docs/http-worker.md shows no worker")
 	}
 	const handler = "def handle(job):  # your code\n"
 	program := strings.Replace(string(block[1]), handler, watched+handler+"    note(job)\n", 1)
@@ -63,7 +63,7 @@ func documentedWorker(t *testing.T, dir string) string {
 	return path
 }
 
-// TestDocumentedWorker runs the worker of docs/http-api.md with an API key while leaders are killed: each job runs once. A cancelled and a lost job are stopped.
+// TestDocumentedWorker runs the worker of docs/http-worker.md with an API key while leaders are killed: each job runs once. A cancelled and a lost job are stopped.
 // SIGTERM lets the last one end.
 func TestDocumentedWorker(t *testing.T) {
 	testenv.Long(t)

@@ -27,7 +27,10 @@ var notHere = []string{
 }
 
 // pages whose commands run as they stand.
-var pages = []string{"../../README.md", "../../docs/concepts.md", "../../docs/schedules.md", "../../docs/cli.md", "../../docs/explain.md"}
+var pages = []string{
+	"../../README.md", "../../docs/concepts.md", "../../docs/schedule-specs.md", "../../docs/schedule-files.md",
+	"../../docs/cli.md", "../../docs/explain.md", "../../docs/simulate.md",
+}
 
 // TestExamplesRun: the examples of every --help and of the manual run as they stand, by a shell, with the files and jobs that they name.
 func TestExamplesRun(t *testing.T) {

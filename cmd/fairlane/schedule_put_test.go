@@ -298,19 +298,23 @@ func TestPutOne(t *testing.T) {
 
 // TestDocumentedFiles: the files in the manual are ones, and it names each field.
 func TestDocumentedFiles(t *testing.T) {
-	text, err := os.ReadFile("../../docs/schedules.md")
+	text, err := os.ReadFile("../../docs/schedule-files.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	coordinators, err := os.ReadFile("../../docs/features/coordinators.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := 0
-	for _, block := range regexp.MustCompile("(?s)```toml\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
+	for _, block := range regexp.MustCompile("(?s)```toml\n(.*?)```").FindAllStringSubmatch(string(text)+string(coordinators), -1) {
 		found++
 		if f, err := schedulefile.Read(file(t, "documented.toml", block[1])); err != nil || len(f.Definitions) == 0 {
 			t.Errorf("%v in\n%s", err, block[1])
 		}
 	}
 	if found == 0 {
-		t.Error("docs/schedules.md shows no file with schedules")
+		t.Error("docs/schedule-files.md shows no file with schedules")
 	}
 	reference, err := os.ReadFile("../../docs/options.md")
 	if err != nil {
@@ -318,7 +322,7 @@ func TestDocumentedFiles(t *testing.T) {
 	}
 	for _, field := range schedulefile.Fields {
 		if !strings.Contains(string(text)+string(reference), "`"+field.Key+"`") {
-			t.Errorf("neither docs/schedules.md nor docs/options.md names %s", field.Key)
+			t.Errorf("neither docs/schedule-files.md nor docs/options.md names %s", field.Key)
 		}
 	}
 }

@@ -75,13 +75,13 @@ func TestTickTexts(t *testing.T) {
 	if strings.Contains(got.String(), "does not recognize") {
 		t.Errorf("no words for a reason that exists:\n%s", &got)
 	}
-	page, err := os.ReadFile("../../docs/schedules.md")
+	page, err := os.ReadFile("../../docs/features/schedules.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for reason := range results {
 		if !bytes.Contains(page, []byte("`"+TickReason(reason)+"`")) {
-			t.Errorf("docs/schedules.md does not name %s", TickReason(reason))
+			t.Errorf("docs/features/schedules.md does not name %s", TickReason(reason))
 		}
 	}
 }
