@@ -19,7 +19,7 @@ import (
 
 const (
 	whyGolden = "testdata/why.txt"
-	whyPage   = "../../docs/explain.md"
+	whyPage   = "../../docs/explain-codes.md"
 	noon      = 1_795_521_600_000 // 2026-11-24T12:00:00Z
 )
 
@@ -268,7 +268,7 @@ func TestWhyTexts(t *testing.T) {
 	}
 }
 
-// TestWhyPage: docs/explain.md names every rule, constraint and change.
+// TestWhyPage: docs/explain-codes.md names every rule, constraint and change.
 func TestWhyPage(t *testing.T) {
 	page, err := os.ReadFile(whyPage)
 	if err != nil {

@@ -320,7 +320,7 @@ class ApplicationTest(ProgramTest):
     @needs("fastapi", "uvicorn")
     @needs_nginx
     def test_the_guide_to_a_worker_beside_a_server(self):
-        guide = (DOCS / "python-worker.md").read_text()
+        guide = (DOCS / "web-server.md").read_text()
         source, command = re.search(r"```python\n# app.py\n(.*?)```\n\n```bash\n(.*?)```", guide, re.S).groups()
         self.write("app.py", source)
         key = self.key("app", "--role=client", "--role=worker", "--user=*", "--queue=default", "--kind=count")
