@@ -30,7 +30,7 @@ func documentedLimits(t *testing.T) map[string]documentedLimit {
 	}
 	units := map[string]int{"": 1, " bytes": 1, " KiB": 1 << 10, " MiB": 1 << 20, " GiB": 1 << 30, " s": 1000}
 	limits := make(map[string]documentedLimit)
-	for _, row := range regexp.MustCompile("(?m)^\\| [^|]+ \\| ([^|]+) \\| ([\\d,]+)( \\w+)? \\| (?:`(\\w+)`)?").FindAllStringSubmatch(string(page), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| ([^|]+) \\| ([\\d,]+)( \\w+)? \\| (?:`(\\w+)`)?").FindAllStringSubmatch(string(page), -1) {
 		n, err := strconv.Atoi(strings.ReplaceAll(row[2], ",", ""))
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ func TestLimitsPage(t *testing.T) {
 		"All payloads of one `EnqueueMany`": func(n int) string {
 			return many(object{"kind": "k", "data": make([]byte, n/2)}, object{"kind": "k", "data": make([]byte, n-n/2)})
 		},
-		"Name of a [checkpoint](resumable-jobs.md)": func(n int) string {
+		"Name of a checkpoint": func(n int) string {
 			return call("ResumeService/SignalJob", object{"id": 1, "name": text(n)})
 		},
 		"Value of a checkpoint": func(n int) string {

@@ -74,7 +74,7 @@ type operated struct {
 	env      []string          // additional variables that the page tells the reader to set
 }
 
-// TestOperations runs every command of docs/security.md, docs/operations.md and docs/troubleshooting.md, in the order of the pages, against three real nodes, which after
+// TestOperations runs every command of the operator's pages, in the order of the pages, against three real nodes, which after
 // the first page let in nobody without a key. systemctl acts on the node of the page; what the page says happened before (a node that died, a lost
 // majority) happens here before.
 func TestOperations(t *testing.T) {
@@ -82,14 +82,14 @@ func TestOperations(t *testing.T) {
 	testenv.Program(t, "curl", "install curl")
 	t.Parallel()
 	var books []runbook
-	for _, name := range []string{"security", "operations", "troubleshooting"} {
+	for _, name := range []string{"authentication", "api-keys", "quotas", "deploy", "monitoring", "tls", "backups", "nodes", "troubleshooting"} {
 		page, err := os.ReadFile("../docs/" + name + ".md")
 		if err != nil {
 			t.Fatal(err)
 		}
 		books = append(books, runbooks(string(page))...)
 	}
-	o := operate(t, harness.Options{Keyless: "docs/security.md creates the first key and turns authentication on"})
+	o := operate(t, harness.Options{Keyless: "docs/authentication.md creates the first key and turns authentication on"})
 	// what is so when the section begins, and after it.
 	before := map[string]func(context.Context){
 		"No leader":                      func(ctx context.Context) { o.Nodes[1].Kill(); o.Nodes[2].Kill(); o.awaitNoLeader(ctx, o.Nodes[0]) },

@@ -172,10 +172,10 @@ func testKubectlScale(t *testing.T) {
 	check(t, r.upgrade("--set=replicas=3"))
 }
 
-// documented runs the block of docs/kubernetes.md that contains the text.
+// documented runs the block of docs/kubernetes-upgrades.md that contains the text.
 func (r release) documented(text string) {
 	r.t.Helper()
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/kubernetes-upgrades.md")
 	check(r.t, err)
 	prelude := `cd ../..; helm() { command helm -n "$0" "$@"; }; kubectl() { command kubectl -n "$0" "$@"; }` + "\n"
 	for _, block := range regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(string(page), -1) {

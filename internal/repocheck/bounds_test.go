@@ -81,7 +81,7 @@ func TestEveryBoundHasAnAnswer(t *testing.T) {
 		bounds["setting."+setting[1]] = true
 	}
 	rows := map[string]bool{}
-	for _, row := range sharedLimit.FindAllStringSubmatch(between(files["docs/limits.md"], "\n## Shared limits", "\n## "), -1)[1:] {
+	for _, row := range sharedLimit.FindAllStringSubmatch(between(files["docs/isolation.md"], "\n## Shared limits", "\n## "), -1)[1:] {
 		rows[row[1]] = true
 	}
 
@@ -90,7 +90,7 @@ func TestEveryBoundHasAnAnswer(t *testing.T) {
 		title, evidence, _ := strings.Cut(head, "]")
 		if row, isShared := strings.CutPrefix(title, "shared: "); isShared {
 			if !rows[row] {
-				t.Errorf("%q has no row under \"Shared limits\" in docs/limits.md", row)
+				t.Errorf("%q has no row under \"Shared limits\" in docs/isolation.md", row)
 			}
 			delete(rows, row)
 			if named := strings.Fields(evidence); len(named) == 0 || slices.ContainsFunc(named, func(test string) bool { return !tests[test] }) {
@@ -110,6 +110,6 @@ func TestEveryBoundHasAnAnswer(t *testing.T) {
 		t.Errorf("what stops one team from using up %s? Answer in internal/repocheck/testdata/bounds.txt", name)
 	}
 	for row := range rows {
-		t.Errorf("the shared limit %q of docs/limits.md has no section in bounds.txt", row)
+		t.Errorf("the shared limit %q of docs/isolation.md has no section in bounds.txt", row)
 	}
 }

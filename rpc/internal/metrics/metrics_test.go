@@ -24,8 +24,10 @@ func TestMetricsPage(t *testing.T) {
 	for _, row := range regexp.MustCompile("(?m)^\\| `(fairlane_\\w+)` \\| [^|]+ \\| ([^|]*)\\|").FindAllStringSubmatch(string(page), -1) {
 		listed[row[1]+" "+strings.NewReplacer("`", "", " ", "").Replace(row[2])] = true
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| `(\\w+)` \\|").FindAllStringSubmatch(string(page), -1) {
-		listed[row[1]+" "+row[2]] = true
+	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (`.+`) \\|$").FindAllStringSubmatch(string(page), -1) {
+		for reason := range strings.SplitSeq(row[2], ", ") {
+			listed[row[1]+" "+strings.Trim(reason, "`")] = true
+		}
 	}
 
 	known := make(map[string]bool)
