@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/buildinfo"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -76,6 +78,7 @@ func upgradeRolling(t *testing.T, commit, store string) {
 		acknowledged := jobs.count.Load()
 		await(ctx, t, "the cluster takes jobs", func() bool { return jobs.count.Load() >= acknowledged+50 })
 		cluster.CheckDigests(t)
+		checkVersionsShown(ctx, t, cluster)
 		if pipelines != nil && step.node == 2 && step.to == "" { // once as the leader, and once as a follower
 			pipelines.checkRefused(ctx, t, node)
 		}
@@ -103,6 +106,28 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	stop()
 	jobs.check(ctx, t)
 	cluster.CheckDigests(t)
+}
+
+// checkVersionsShown checks that cluster status tells the upgraded nodes from the others, whichever
+// node it asks.
+func checkVersionsShown(ctx context.Context, t *testing.T, cluster *harness.Cluster) {
+	t.Helper()
+	for _, asked := range cluster.Nodes {
+		var report *fairlanev1.ListNodesResponse
+		await(ctx, t, "every node reports its status", func() bool {
+			var err error
+			report, err = asked.Dial().Cluster.ListNodes(ctx, &fairlanev1.ListNodesRequest{})
+			return err == nil && len(report.GetNodes()) == len(cluster.Nodes) &&
+				!slices.ContainsFunc(report.GetNodes(), func(n *fairlanev1.NodeReport) bool { return n.GetStatus() == nil })
+		})
+		for _, n := range report.GetNodes() {
+			s := n.GetStatus()
+			upgraded := s.GetRules() == risenRules
+			if (s.GetVersion() == buildinfo.Version) != upgraded || (s.GetRevision() != "") != upgraded {
+				t.Errorf("node %d reports version %q and commit %q for a node of format %d", asked.Number, s.GetVersion(), s.GetRevision(), s.GetRules())
+			}
+		}
+	}
 }
 
 // makeLeader transfers the leadership to a node.

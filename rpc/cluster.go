@@ -29,7 +29,7 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 	out := &v1.StatusResponse{
 		NodeId: status.ID, Role: status.Role, Term: status.Term, LeaderId: status.LeaderID,
 		LastIndex: status.LastIndex, CommitIndex: status.CommitIndex, AppliedIndex: status.AppliedIndex,
-		Version: s.version, LogStore: status.LogStore, NotReady: s.notReady(status),
+		Version: s.version, Revision: s.revision, LogStore: status.LogStore, NotReady: s.notReady(status),
 		Rules: status.Rules, ClusterRules: status.ClusterRules,
 		ClusterId: status.ClusterID, ClusterName: status.ClusterName,
 		RaftAddress: status.RaftAddress, ApiAddress: status.APIAddress, GossipAddress: status.GossipAddress,

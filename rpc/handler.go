@@ -37,6 +37,8 @@ const maxDeclaredBytes = 1 << 30
 type Config struct {
 	// Version of the binary, as Status shows it.
 	Version string
+	// Revision is the commit that the binary was built from, as Status shows it.
+	Revision string
 	// Logger gets panics and failed forwards; nil: nothing is logged.
 	Logger hclog.Logger
 	// LeaderWait is how long a call is held while there is no leader; 0: 5 s.
@@ -66,6 +68,7 @@ type server struct {
 	lead        leadership // node
 	log         hclog.Logger
 	version     string
+	revision    string
 	leaderWait  time.Duration
 	retryPause  time.Duration
 	writeTime   time.Duration
@@ -95,7 +98,7 @@ type server struct {
 // NewHandler serves all of api for a node. release closes the connections to other nodes; call it
 // after the HTTP server has ended.
 func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release func()) {
-	s := &server{node: node, lead: node, log: cfg.Logger, version: cfg.Version, certs: cfg.Certs, peers: newPeers(node.DialInside, cfg.Certs)}
+	s := &server{node: node, lead: node, log: cfg.Logger, version: cfg.Version, revision: cfg.Revision, certs: cfg.Certs, peers: newPeers(node.DialInside, cfg.Certs)}
 	if s.log == nil {
 		s.log = hclog.NewNullLogger()
 	}

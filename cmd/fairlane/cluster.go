@@ -140,17 +140,17 @@ func nodeTable(w io.Writer, asked *fairlanev1.StatusResponse, nodes []*fairlanev
 		return
 	}
 	committed := newestCommit(nodes)
-	row(w, "NODE", "ROLE", "VOTER", "RAFT", "API", "TERM", "LAST", "COMMITTED", "APPLIED", "LAG", "VERSION", "FORMAT", "DISK-P99", "FREE", "CLOCK", "CERT", "PROBLEM")
+	row(w, "NODE", "ROLE", "VOTER", "RAFT", "API", "TERM", "LAST", "COMMITTED", "APPLIED", "LAG", "VERSION", "FORMAT", "DISK-P99", "FREE", "CLOCK", "CERT", "COMMIT", "PROBLEM")
 	for _, n := range nodes {
 		m, s := n.GetMember(), n.GetStatus()
 		if s == nil {
 			row(w, m.GetNodeId(), "unreachable", yesNo(m.GetVoter()), m.GetRaftAddress(), m.GetApiAddress(),
-				"", "", "", "", "", "", m.GetRules(), "", "", "", "", n.GetUnreachable())
+				"", "", "", "", "", "", m.GetRules(), "", "", "", "", "", n.GetUnreachable())
 			continue
 		}
 		row(w, m.GetNodeId(), s.GetRole(), yesNo(m.GetVoter()), m.GetRaftAddress(), m.GetApiAddress(),
 			s.GetTerm(), s.GetLastIndex(), s.GetCommitIndex(), s.GetAppliedIndex(), lag(committed, s), s.GetVersion(), s.GetRules(),
-			diskLatency(s.GetDisk()), diskFree(s.GetDisk()), clockText(s), certificateLeft(s.GetCertificate(), now), whyNot(s))
+			diskLatency(s.GetDisk()), diskFree(s.GetDisk()), clockText(s), certificateLeft(s.GetCertificate(), now), s.GetRevision(), whyNot(s))
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/owner"
 	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
+	"github.com/fairlane-scheduler/fairlane/internal/buildinfo"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -95,7 +96,7 @@ func (b *bundle) add(name string, text []byte, err error) {
 
 func (b *bundle) collect(ctx context.Context, a *app, place string, verify bool) {
 	about, err := json.MarshalIndent(map[string]string{
-		"version": version, "revision": revision(), "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
+		"version": version, "revision": buildinfo.Revision(), "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
 		"collected": b.at.Format(time.RFC3339),
 	}, "", "  ")
 	b.add("bundle.json", about, err)

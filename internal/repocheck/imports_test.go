@@ -44,7 +44,7 @@ var rules = map[string]rule{
 	"internal":  {},
 	"proto":     {ours: []string{"proto/gen"}},
 	"cmd":       {all: true},
-	"e2e":       {ours: []string{"client", "internal/endpoint", "internal/leak", "internal/testenv", publicGen}},
+	"e2e":       {ours: []string{"client", "internal/buildinfo", "internal/endpoint", "internal/leak", "internal/testenv", publicGen}},
 	"bench":     {ours: []string{"client", "internal/testenv"}},
 	"examples":  {ours: []string{"client"}},
 

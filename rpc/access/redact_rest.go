@@ -68,7 +68,7 @@ func statusResponse(s *sight, r *v1.StatusResponse) *v1.StatusResponse {
 		NodeId: r.GetNodeId(), Role: r.GetRole(), LeaderId: r.GetLeaderId(), Members: each(s, r.GetMembers(), member), Version: r.GetVersion(),
 		AppliedIndex: r.GetAppliedIndex(), Totals: r.GetTotals(), NotReady: r.GetNotReady(), Rules: r.GetRules(), ClusterRules: r.GetClusterRules(),
 		ClusterId: r.GetClusterId(), ClusterName: r.GetClusterName(), ApiAddress: r.GetApiAddress(), ClockMs: r.GetClockMs(), Voter: r.GetVoter(),
-		StateMs: r.GetStateMs(), AwaitingRestore: r.GetAwaitingRestore(),
+		StateMs: r.GetStateMs(), AwaitingRestore: r.GetAwaitingRestore(), Revision: r.GetRevision(),
 	}
 }
 

@@ -1603,6 +1603,7 @@ export interface StatusResponse {
   stateMs?: string;
   awaitingRestore?: boolean;
   keylessCertificates?: string[];
+  revision?: string;
 }
 
 export interface Step {

@@ -74,7 +74,7 @@ from ._task import FunctionTask, Task, task
 from ._values import ValueChangedWarning
 from ._worker import Worker
 
-__version__ = "0.1.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "AsyncBatch",

@@ -26,6 +26,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/buildinfo"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc"
@@ -99,7 +100,7 @@ var errLeft = errors.New("the node left its cluster")
 // run serves until the context ends, then ends in order: the machine answers its parked claims, hands leadership over and
 // closes its stores; then the port closes. It returns when nothing of the node runs any longer.
 func (n *node) run(ctx context.Context) error {
-	handler, release := rpc.NewHandler(n.cluster, rpc.Config{Version: n.options.version, Logger: n.logger, Certs: n.certs,
+	handler, release := rpc.NewHandler(n.cluster, rpc.Config{Version: n.options.version, Revision: buildinfo.Revision(), Logger: n.logger, Certs: n.certs,
 		AllowedHosts: n.options.allowedHosts, AllowedOrigins: n.options.allowedOrigins, Dev: n.options.dev})
 	defer release()
 	serving, stopServing := context.WithCancel(context.Background())

@@ -276,8 +276,11 @@ type StatusResponse struct {
 	// keyless_certificates names the client, worker and viewer certificates that called this node
 	// without an API key in the last hour, at most 100. It is empty for callers with restrictions.
 	KeylessCertificates []string `protobuf:"bytes,40,rep,name=keyless_certificates,json=keylessCertificates,proto3" json:"keyless_certificates,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// revision is the git commit of this node's binary, as `fairlane version` prints it. It is empty
+	// on nodes older than version 0.4.
+	Revision      string `protobuf:"bytes,41,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -560,6 +563,13 @@ func (x *StatusResponse) GetKeylessCertificates() []string {
 		return x.KeylessCertificates
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
 }
 
 // Disk reports a node's disk space and the duration of its recent log writes, including fsync.
@@ -4563,7 +4573,8 @@ var File_fairlane_v1_cluster_proto protoreflect.FileDescriptor
 const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x19fairlane/v1/cluster.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\x0f\n" +
-	"\rStatusRequest\"\xe8\t\n" +
+	"\rStatusRequest\"\x84\n" +
+	"\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -4608,7 +4619,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x0esnapshot_index\x18  \x01(\x04R\rsnapshotIndex\x12\x19\n" +
 	"\bstate_ms\x18! \x01(\x03R\astateMs\x12)\n" +
 	"\x10awaiting_restore\x18\" \x01(\bR\x0fawaitingRestore\x121\n" +
-	"\x14keyless_certificates\x18( \x03(\tR\x13keylessCertificates\"\xbf\x01\n" +
+	"\x14keyless_certificates\x18( \x03(\tR\x13keylessCertificates\x12\x1a\n" +
+	"\brevision\x18) \x01(\tR\brevision\"\xbf\x01\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06writes\x18\x01 \x01(\x03R\x06writes\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +

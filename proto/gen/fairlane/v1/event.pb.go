@@ -186,7 +186,7 @@ type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id has the form epoch.index.place.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// kind is the type of the event, for example job_claimed. See docs/http-api.md.
+	// kind is the type of the event, for example job_claimed. See docs/features/events.md.
 	Kind  string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	AtMs  int64  `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	Job   uint64 `protobuf:"varint,4,opt,name=job,proto3" json:"job,omitempty"`

@@ -808,7 +808,7 @@ func (*NewJob_Data) isNewJob_Payload() {}
 
 // TraceContext is a W3C Trace Context, which connects a job's handler to the trace that enqueued
 // it. An invalid value is dropped instead of failing the request; see
-// docs/http-api.md#trace-context.
+// docs/features/middleware-and-tracing.md#trace-context.
 type TraceContext struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// traceparent is the value of the traceparent header, for example
@@ -4771,7 +4771,7 @@ func (x *Change) GetSignal() string {
 // Step is one step in a job's history.
 type Step struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// rule is the type of the step, for example claimed or lease_ended_retry. See docs/explain.md.
+	// rule is the type of the step, for example claimed or lease_ended_retry. See docs/explain-codes.md.
 	Rule string `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	// index is the index of the log entry.
 	Index   uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`

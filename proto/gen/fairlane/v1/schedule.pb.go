@@ -189,7 +189,7 @@ type Schedule struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// spec is a five-field cron expression ("0 2 * * mon-fri"), a macro (@hourly, @daily, @midnight,
 	// @weekly, @monthly, @yearly, @annually), an interval ("@every 90s") or a single time ("@at
-	// 2027-01-31T09:00:00+01:00"). Required. See docs/schedules.md.
+	// 2027-01-31T09:00:00+01:00"). Required. See docs/schedule-specs.md.
 	Spec string `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	// zone is an IANA time zone name, for example Europe/Berlin. The default is UTC.
 	Zone string `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`

@@ -137,7 +137,7 @@ type RegisterRequest struct {
 	// nonce is a random number that identifies the process. A retry with the same nonce returns the
 	// same session and its claims. Required.
 	Nonce uint64 `protobuf:"fixed64,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	// lanes uses the syntax in docs/concepts.md#workers-and-lanes, for example "fast_lane:1
+	// lanes uses the syntax in docs/features/workers-and-lanes.md#lane-syntax, for example "fast_lane:1
 	// manual>*:4". Required.
 	Lanes string `protobuf:"bytes,3,opt,name=lanes,proto3" json:"lanes,omitempty"`
 	// former_gone asserts that the previous process with this name is dead. Its claims are treated as

@@ -88,7 +88,7 @@ type JobServiceClient interface {
 	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
 	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original
-	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/repair.md.
+	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/features/repair.md.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
 	// CancelMany cancels the matching jobs in batches, newest first. Call it again with
 	// next_before_id for the next batch. A dry run only counts them.
@@ -369,7 +369,7 @@ type JobServiceHandler interface {
 	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
 	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original
-	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/repair.md.
+	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/features/repair.md.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
 	// CancelMany cancels the matching jobs in batches, newest first. Call it again with
 	// next_before_id for the next batch. A dry run only counts them.

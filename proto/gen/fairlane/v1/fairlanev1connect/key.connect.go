@@ -2,7 +2,7 @@
 //
 // Source: fairlane/v1/key.proto
 
-// Access control: API keys, unauthenticated callers and the audit log. See docs/security.md.
+// Access control: API keys, unauthenticated callers and the audit log. See docs/api-keys.md.
 package fairlanev1connect
 
 import (

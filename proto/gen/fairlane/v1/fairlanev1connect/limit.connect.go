@@ -2,7 +2,7 @@
 //
 // Source: fairlane/v1/limit.proto
 
-// Concurrency and rate limits that jobs name. See docs/flow-control.md.
+// Concurrency and rate limits that jobs name. See docs/features/rate-limits.md.
 package fairlanev1connect
 
 import (

@@ -2,7 +2,7 @@
 //
 // Source: fairlane/v1/usage.proto
 
-// Quotas of users, and who uses the cluster's capacity. See docs/howto/multi-tenant.md.
+// Quotas of users, and who uses the cluster's capacity. See docs/quotas.md.
 package fairlanev1connect
 
 import (
