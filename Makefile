@@ -10,6 +10,7 @@ PROTOC_GEN_GO_VERSION         := v1.36.12
 PROTOC_GEN_CONNECT_GO_VERSION := v1.21.1
 GOLANGCI_LINT_VERSION         := v2.12.2
 GOVULNCHECK_VERSION           := v1.11.0
+ACTIONLINT_VERSION            := v1.7.12
 KUBE_TOOLS                    := kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose=5.5
 
 export PATH := $(BIN)/kube/bin:$(PATH)
@@ -35,7 +36,7 @@ NEW         ?=
 
 .DEFAULT_GOAL := help
 SOAK := soak-engine soak-sdk soak-ui soak-deploy
-.PHONY: help build test test-all soak $(SOAK) vulnerabilities sdk sdk-python sdk-js scenarios ui
+.PHONY: help build test test-all soak $(SOAK) vulnerabilities workflows sdk sdk-python sdk-js scenarios ui
 .PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench fsm-cost clean
 
 help: ## this list
@@ -44,16 +45,9 @@ help: ## this list
 build: ## the binary, bin/fairlane
 	$(GO) build -o $(BIN)/fairlane ./cmd/fairlane
 
-release: build ## what users install, into bin/release: static programs, Debian packages, a Dockerfile, checksums
+release: build ## what users install, into bin/release: binaries, Debian packages, the SDKs, the chart, notices and checksums
 	rm -rf $(BIN)/release
-	for target in linux/amd64 linux/arm64 darwin/amd64 darwin/arm64; do \
-		CGO_ENABLED=0 GOOS=$${target%/*} GOARCH=$${target#*/} $(GO) build -trimpath -buildvcs=true -ldflags '-s -w' \
-			-o $(BIN)/release/fairlane-$${target%/*}-$${target#*/} ./cmd/fairlane || exit 1; done
-	version=$$($(BIN)/fairlane version | cut -d ' ' -f 2); for arch in amd64 arm64; do \
-		SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) deploy/deb.sh $(BIN)/release/fairlane-linux-$$arch "$$version" $$arch \
-			$(BIN)/release/fairlane_$$arch.deb || exit 1; done
-	cp deploy/Dockerfile $(BIN)/release/
-	cd $(BIN)/release && sha256sum * >SHA256SUMS
+	GO=$(GO) deploy/release.sh $(BIN)/release
 
 # Many tests wait more than they compute, so more packages run concurrently than there are cores.
 test: ## the short tests of every package; needs only Go
@@ -74,6 +68,9 @@ vulnerabilities: ## govulncheck, if its database is reachable
 	@if curl -fsS -m 20 -o /dev/null $(VULN_DB)/index/db.json; \
 	then $(GO) run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) -db $(VULN_DB) ./...; \
 	else echo "NOT CHECKED: govulncheck cannot reach $(VULN_DB); set VULN_DB to a mirror"; fi
+
+workflows: ## actionlint on the GitHub workflows
+	$(GO) run github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION) .github/workflows/*.yml
 
 sdk: sdk-python sdk-js ## types, style and tests of the packages for Python and TypeScript, then the scenarios
 	$(MAKE) --no-print-directory scenarios
@@ -100,7 +97,7 @@ lint: lint-new ## gofmt, go mod tidy, golangci-lint, buf, API compatibility
 	cd proto && $(BUF) lint
 	$(wildcard .ci/apidiff)
 
-# Neither check needs git history. CONTRIBUTING.md says how to update the two files that replace it.
+# Neither check needs git history. CONTRIBUTING.md and docs/releasing.md say how to update the two files that replace it.
 lint-new: $(LINT)
 	.ci/lint $(LINT)
 	cd bench && ../.ci/lint $(LINT)
@@ -125,9 +122,10 @@ tools: ## the pinned code generators, into bin/
 kube-tools: ## Helm, a Kubernetes control plane and Compose for e2e/deploy, into bin/kube/bin; needs micromamba
 	micromamba create -y -q -p $(BIN)/kube --override-channels -c conda-forge $(KUBE_TOOLS)
 
-generate: tools ## Go code from proto/, then what follows from the option table
+generate: tools ## Go code from proto/, then what follows from the option table and the version
 	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate
 	$(GO) run ./internal/options/gen
+	$(GO) run ./internal/buildinfo/gen
 	cp deploy/monitoring/alerts.yml deploy/helm/fairlane/files/
 	$(GO) test ./cmd/fairlane -run TestCommandsPage -rewrite
 

@@ -5,6 +5,7 @@
 FROM busybox:1.37 AS worker
 ARG TARGETARCH
 COPY fairlane-linux-$TARGETARCH /usr/bin/fairlane
+COPY LICENSE THIRD_PARTY_NOTICES /usr/share/doc/fairlane/
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/fairlane"]
 
@@ -13,6 +14,7 @@ ENTRYPOINT ["/usr/bin/fairlane"]
 FROM scratch
 ARG TARGETARCH
 COPY fairlane-linux-$TARGETARCH /usr/bin/fairlane
+COPY LICENSE THIRD_PARTY_NOTICES /usr/share/doc/fairlane/
 USER 65532:65532
 # Created as the user above, so that this user owns a volume that is mounted here.
 WORKDIR /var/lib/fairlane

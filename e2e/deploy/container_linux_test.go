@@ -47,7 +47,9 @@ func fromImage(stage string) (c container, err error) {
 				}
 			}
 		case "COPY":
-			c.mounts = append(c.mounts, mount{binary, strings.Fields(rest)[1], true})
+			if target, isBinary := strings.CutPrefix(rest, "fairlane-linux-$TARGETARCH "); isBinary {
+				c.mounts = append(c.mounts, mount{binary, target, true})
+			}
 		case "USER":
 			c.user = rest
 		case "ENV":

@@ -31,6 +31,13 @@ var (
 // isolated reports whether the test runs in its own namespaces. If not, it runs the test again in
 // new ones, where every process, mount and address ends with the test.
 func isolated(t *testing.T, programs ...string) bool {
+	return isolatedWith(t, func(path string) {
+		must(t, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-buildvcs=false", "-o", path, "../../cmd/fairlane")
+	}, programs...)
+}
+
+// isolatedWith is like isolated, and calls build outside the namespaces to create the binary.
+func isolatedWith(t *testing.T, build func(path string), programs ...string) bool {
 	if binary != "" {
 		return true
 	}
@@ -50,7 +57,7 @@ func isolated(t *testing.T, programs ...string) bool {
 	func() {
 		building.Lock()
 		defer building.Unlock()
-		must(t, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-buildvcs=false", "-o", path, "../../cmd/fairlane")
+		build(path)
 	}()
 	inner := exec.Command("unshare", append(unshare, os.Args[0], "-test.v", "-test.timeout=20m", "-test.parallel=4", "-test.run=^"+t.Name()+"$")...)
 	// A clean environment keeps the user's kubeconfig, proxies and settings out.

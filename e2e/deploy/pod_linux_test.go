@@ -93,7 +93,7 @@ func (p pod) prepare(base string, v volume) (string, error) {
 
 // resolve combines a container's specification with its image.
 func (p pod) resolve(spec containerSpec, ip string, volumes map[string]string) (container, error) {
-	stage, known := map[string]string{"fairlane:latest": "", "fairlane-worker:latest": "worker"}[spec.Image]
+	stage, known := map[string]string{"fairlane:latest": "", releasedImage: "", "fairlane-worker:latest": "worker"}[spec.Image]
 	if !known || !spec.SecurityContext.ReadOnlyRootFilesystem {
 		return container{}, fmt.Errorf("the image %s is unknown or writable", spec.Image)
 	}
