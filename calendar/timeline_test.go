@@ -20,7 +20,7 @@ var subjects = []string{"grace", "coalescing", "all", "skip", "max_instances", "
 	"coordinator_errors", "coordinator_shared_tick", "coordinator_jobs", "cron", "one_off", "retries", "refused"}
 
 // TestTimelines plays every file of testdata/timelines against a machine, with a calendar, a leader, a clock and workers. What each file
-// expects was written by hand from docs/schedules.md; testdata/timelines/README.md explains how to read them.
+// expects was written by hand from docs/schedule-specs.md; testdata/timelines/README.md explains how to read them.
 func TestTimelines(t *testing.T) {
 	paths, err := filepath.Glob("testdata/timelines/*.txt")
 	if err != nil {

@@ -44,7 +44,7 @@ type Batch struct {
 // handler's later attempt, a member without a key of its own returns the existing member with the
 // same kind, queue and arguments. Any other such member fails with [ErrBatchClosed] if the batch is
 // sealed, as does every member if the batch was cancelled on purpose or has expired. See
-// docs/dependencies.md#batch-helpers.
+// docs/features/batch-helpers.md.
 func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch) error) (job *Handle, err error) {
 	b, err := c.OpenBatch(ctx, completion)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // OnFinish adds a callback: an ordinary job that runs after any outcome of this job, and reads it
-// with [JobMeta.Results]. Both are enqueued atomically. See docs/repair.md#callbacks.
+// with [JobMeta.Results]. Both are enqueued atomically. See docs/features/repair.md#callbacks.
 //
 // The callback belongs to the job's user, and does not join its batch. It cannot have an OnFinish,
 // prerequisites, a batch or a unique key of its own. OnFinish cannot be combined with [Debounce] or

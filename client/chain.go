@@ -7,7 +7,7 @@ import (
 )
 
 // Chain atomically adds jobs that run one at a time, each after the previous one; see
-// docs/dependencies.md#chains. It returns their handles in order. Later jobs default to the first
+// docs/features/dependencies-and-batches.md#chains. It returns their handles in order. Later jobs default to the first
 // job's user, and an [IdempotencyKey] on the first job makes the whole chain safe to enqueue again.
 //
 // A chain is one request, so it is limited to 1,000 jobs, including callbacks, and 1 MiB of payloads.

@@ -83,7 +83,7 @@ func checkCheckpointSize(what string, size int) error {
 		return nil
 	}
 	return &Error{Reason: ErrTooLarge, Code: "FL1502",
-		Message: fmt.Sprintf("the value of the %s is %d bytes, and the limit is %d (256 KiB). Save less data, or put large values into a store; see docs/howto/large-values.md",
+		Message: fmt.Sprintf("the value of the %s is %d bytes, and the limit is %d (256 KiB). Save less data, or put large values into a store; see docs/features/large-values.md",
 			what, size, maxCheckpointBytes),
 		Metadata: map[string]string{"code": "FL1502", "field": "value", "value": strconv.Itoa(size), "most": strconv.Itoa(maxCheckpointBytes)}}
 }

@@ -21,7 +21,7 @@ func (c Child[R]) jobID() JobID { return c.ID }
 // Child enqueues a job of this task as a child of the running job, unless an earlier attempt has
 // enqueued one with this name. It then returns that child, whatever args and options are. The handler
 // must pass the child to [WaitFor] or [WaitForEnded] before it succeeds. See
-// docs/resumable-jobs.md#children.
+// docs/features/children-and-signals.md#children.
 //
 // It returns [ErrSuspended] if a quota is full and the job can wait for its other children.
 func (t Task[A, R]) Child(ctx context.Context, job RunningJob, name string, args A, options ...EnqueueOption) (Child[R], error) {

@@ -14,7 +14,7 @@ import (
 
 // WaitFor returns the children's results in argument order. If one of them is unfinished, it returns
 // [ErrSuspended], and the handler runs again when all of the job's children have ended. Call it once
-// for each type of result. See docs/resumable-jobs.md#children.
+// for each type of result. See docs/features/children-and-signals.md#children.
 //
 // The error is a [*ChildError] for the first child that did not succeed, and [ErrResultsMissing] for
 // one that has been deleted. Both fail the job permanently if the handler returns them.

@@ -14,7 +14,7 @@ const maxCost = 1_000_000_000_000
 // are charged or refunded the difference from the estimate, [JobMeta.Cost]. The last value is sent
 // with the outcome, also if the attempt fails, snoozes or is cancelled, and with each [Step] and
 // [Save]. If the job is released or its claim is lost, the limits keep the estimate. The job keeps
-// each attempt's last reported cost; see docs/resumable-jobs.md#costs.
+// each attempt's last reported cost; see docs/features/resumable-jobs.md#costs.
 //
 // It returns [ErrInvalidArgument], and keeps the previous value, unless cost is 0 to 10^12. It is
 // safe for concurrent use.

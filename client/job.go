@@ -103,14 +103,14 @@ func (c *Client) Cancel(ctx context.Context, id JobID) (bool, error) {
 
 // Retry enqueues a failed, timed-out or cancelled job again, as a new job that links to the
 // original. In a chain or batch, the new job takes the original's place, and retrying again returns
-// it with [Handle.Deduplicated] set; see docs/repair.md#retry-in-place. [Client.Repair] also retries
+// it with [Handle.Deduplicated] set; see docs/features/repair.md#retry-in-place. [Client.Repair] also retries
 // the jobs that the failure cancelled.
 func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
 	return c.retry(ctx, id, false)
 }
 
 // RetryFresh is like [Client.Retry], but the new job starts without the checkpoints, and unfinished
-// children are cancelled; see docs/resumable-jobs.md#manual-retries.
+// children are cancelled; see docs/features/resumable-jobs.md#manual-retries.
 func (c *Client) RetryFresh(ctx context.Context, id JobID) (*Handle, error) {
 	if err := c.requireRepair(ctx, "a fresh retry"); err != nil {
 		return nil, err

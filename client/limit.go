@@ -19,7 +19,7 @@ const (
 )
 
 // LimitOption is a setting for [Client.SetLimit]: one of the functions named Limit..., or a
-// [LimitTarget]. docs/flow-control.md explains them.
+// [LimitTarget]. docs/features/rate-limits.md explains them.
 type LimitOption interface {
 	setLimit(*fairlanev1.SetLimitRequest)
 }

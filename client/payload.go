@@ -101,7 +101,7 @@ func checkSize(field string, size int) error {
 		return nil
 	}
 	return &Error{Reason: ErrTooLarge, Code: "FL1502",
-		Message: fmt.Sprintf("%s is %d bytes, and the limit is %d (1 MiB). Send less data, or put large values into a store; see docs/howto/large-values.md",
+		Message: fmt.Sprintf("%s is %d bytes, and the limit is %d (1 MiB). Send less data, or put large values into a store; see docs/features/large-values.md",
 			field, size, maxPayloadBytes),
 		Metadata: map[string]string{"code": "FL1502", "field": field, "value": strconv.Itoa(size), "most": strconv.Itoa(maxPayloadBytes)}}
 }

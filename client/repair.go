@@ -16,7 +16,7 @@ type RepairReport = fairlanev1.RepairReport
 func OriginOf(job *JobInfo) JobID { return JobID(cmp.Or(job.GetOrigin(), job.GetId())) }
 
 // Repair retries a job, the unsuccessful jobs that it needs, and those that its failure cancelled;
-// see docs/repair.md#repair. It returns the current job in that place, as [Client.Retry] does, with
+// see docs/features/repair.md#repair. It returns the current job in that place, as [Client.Retry] does, with
 // [Handle.Repaired] set. The job can be in any state.
 //
 // If one of the jobs cannot be retried, the others still are, and Repair returns the handle together

@@ -13,7 +13,7 @@ const maxSignalTimeout = 30 * 24 * time.Hour
 
 // WaitForSignal returns the value of a signal that [Client.Signal] has sent to the job, or the zero
 // value if the signal has none. If the signal has not arrived, it returns [ErrSuspended], and the
-// handler runs again when it does. See docs/resumable-jobs.md#signals.
+// handler runs again when it does. See docs/features/children-and-signals.md#signals.
 //
 // timeout is 1ms to 30 days. Once it has passed, this and every later attempt get [ErrSignalTimeout],
 // which fails the job permanently if the handler returns it.

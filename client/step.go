@@ -12,7 +12,7 @@ import (
 
 // Step returns the value that an earlier attempt saved under name. If there is none, it calls f,
 // and returns once the cluster has stored f's value. An error of f is returned and not saved. See
-// docs/resumable-jobs.md#steps.
+// docs/features/resumable-jobs.md#steps.
 //
 //	outline, err := fairlane.Step(ctx, job, "outline", func(ctx context.Context) ([]string, error) {
 //		return model.Outline(ctx, job.Args.Topic, job.StepKey("outline"))
@@ -221,7 +221,7 @@ type cursor struct {
 
 // Save stores a cursor, which [Load] returns in this and later attempts. It overwrites the previous
 // value, and returns once the cluster has stored the new one. It still works when ctx is done, so a
-// handler that is told to stop can record how far it got. See docs/resumable-jobs.md#cursors.
+// handler that is told to stop can record how far it got. See docs/features/resumable-jobs.md#cursors.
 func Save(ctx context.Context, job RunningJob, name string, value any) error {
 	if err := checkName("cursor", name); err != nil {
 		return Discard(err)

@@ -14,7 +14,7 @@ import (
 
 // Store holds large arguments and results, so that a job carries only a reference with a checksum.
 // Producers, workers and readers of results must use the same store, in any language; see
-// docs/howto/large-values.md.
+// docs/features/large-values.md.
 //
 // A key is always the SHA-256 of the data, as 64 lowercase hexadecimal digits, and the SDK verifies
 // what it reads. The SDK never deletes an object. Implementations must be safe for concurrent use.
@@ -102,7 +102,7 @@ func (s valueStore) get(ctx context.Context, what string, text []byte) (data []b
 	ref := reference{Size: -1}
 	if len(text) > maxReferenceBytes || json.Unmarshal(text[len(referenceMark):], &ref) != nil ||
 		!isStoreKey(ref.Key) || ref.Size < 0 || ref.Type != "json" && ref.Type != "bytes" {
-		return nil, false, storeError(nil, "%s: the reference to a stored value is malformed; see docs/howto/large-values.md", what)
+		return nil, false, storeError(nil, "%s: the reference to a stored value is malformed; see docs/features/large-values.md", what)
 	}
 	if ref.Size > int64(s.maxSize) {
 		return nil, false, storeError(nil, "%s: the value has %d bytes; raise Config.StoreMaxSize, which is %d", what, ref.Size, s.maxSize)

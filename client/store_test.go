@@ -48,7 +48,7 @@ func TestStoredValues(t *testing.T) {
 	}
 }
 
-// TestReferenceFormat is that of docs/howto/large-values.md. Bytes that look like a reference are
+// TestReferenceFormat is that of docs/features/large-values.md. Bytes that look like a reference are
 // not followed.
 func TestReferenceFormat(t *testing.T) {
 	onStream(t, func(t *testing.T, w *world) {

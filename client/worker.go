@@ -69,7 +69,7 @@ type workerConfig struct {
 type WorkerOption func(*workerConfig)
 
 // Lanes sets the queues that the worker serves and its concurrency, for example "fast_lane:1
-// manual>*:4". docs/concepts.md describes the syntax.
+// manual>*:4". docs/features/workers-and-lanes.md describes the syntax.
 func Lanes(lanes string) WorkerOption { return func(c *workerConfig) { c.lanes = lanes } }
 
 // WorkerName sets the worker's name, 1 to 128 bytes. A new worker replaces a live one with the same

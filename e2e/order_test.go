@@ -99,7 +99,7 @@ func (o *orderTable) mode(queue string, mode fairlanev1.QueueMode) {
 	}
 }
 
-// arrived is the order in which the example of docs/concepts.md#users-and-order is enqueued.
+// arrived is the order in which the example of docs/features/fairness.md#queue-modes is enqueued.
 const arrived = "A1 A2 B1 C1 C2 A3"
 
 // TestOrder: the order of claims, through the public API.

@@ -11,7 +11,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// These tests measure the waits that docs/flow-control.md promises, with the default settings.
+// These tests measure the waits that docs/features/rate-limits.md promises, with the default settings.
 
 // Ben's turns are all fair picks, which must not restart the wait of Ana's job.
 func TestColdJobStartsAfterAffinityWait(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 // TestPipelinePromises builds random graphs of chains, nested batches and callbacks, with failures,
 // cancels, retries, repairs, retention, restores, an upgrade, and follow-ups that fall behind. It
-// checks only what docs/repair.md promises, and shares no rule with the machine.
+// checks only what docs/features/repair.md promises, and shares no rule with the machine.
 func TestPipelinePromises(t *testing.T) { checkPipelinePromises(t, false) }
 
 // TestResumablePipelinePromises adds steps, children, suspensions and signals to the same graphs.

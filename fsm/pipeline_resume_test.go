@@ -10,7 +10,7 @@ import (
 )
 
 // This file adds steps, children, suspensions and signals to the random pipelines, and checks what
-// docs/resumable-jobs.md promises.
+// docs/features/resumable-jobs.md promises.
 
 const (
 	stepType   = logv1.CheckpointType_CHECKPOINT_TYPE_STEP

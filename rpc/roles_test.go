@@ -97,15 +97,15 @@ func TestRolesPage(t *testing.T) {
 	page.WriteString(`# Roles
 
 This table shows which API methods each role can call, for callers that send an API key. A valid key is always limited
-to its roles, but callers can omit the key unless ` + "`auth`" + ` is ` + "`on`" + `. [Security](security.md) describes what callers without
+to its roles, but callers can omit the key unless ` + "`auth`" + ` is ` + "`on`" + `. [Authentication](authentication.md) describes what callers without
 a key and callers with a client certificate can do.
 
 - **yes**: access does not depend on the key's users. A prefix still hides the queues of other teams.
 - **own**: access is limited to the jobs, schedules and coordinators of the key's users, and to the sessions and claims
   of its own workers. For other users' jobs, the key sees only the ID, queue, state and times. A key's queues, kinds
-  and prefix limit this further; see [what a key sees](security.md#what-a-key-sees).
+  and prefix limit this further; see [what a key sees](api-keys.md#what-a-key-sees).
 - **no**: the request fails with ` + "`NOT_PERMITTED`" + `. The exception is a client key that is
-  [allowed to pause its own queues](operations.md#let-a-team-pause-its-queues).
+  [allowed to pause its own queues](api-keys.md#let-a-team-pause-its-queues).
 
 A key can have several roles. Changing the settings ` + "`auth` and `certificates_need_key`" + ` requires the admin role, although
 operators can change the others. Methods that only nodes call are not listed.

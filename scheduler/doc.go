@@ -101,5 +101,5 @@
 // its part, or in away. A part stands in star[shape] exactly if its queue is open and it has an open
 // group. No group is without jobs. A part without groups is kept only if its shape is just a Size.
 //
-// docs/concepts.md has the order and the lane grammar as users see them.
+// docs/features/workers-and-lanes.md has the order and the lane grammar as users see them.
 package scheduler

@@ -32,7 +32,7 @@ const (
 )
 
 // ParseLanes reads a lane configuration such as "fast:1 manual>*:4@2GiB"
-// (docs/concepts.md#workers-and-lanes). A leading "--" is ignored. The error is a *LaneError
+// (docs/features/workers-and-lanes.md#lane-syntax). A leading "--" is ignored. The error is a *LaneError
 // about the leftmost bad token. Lanes with the same chain stay two lanes.
 func ParseLanes(s string) ([]Lane, []Warning, error) {
 	lanes, warnings, err := parseLanes(s)
@@ -151,7 +151,7 @@ type laneToken struct {
 	offset int
 }
 
-// parse checks count, memory and names in the order of docs/concepts.md#lane-errors,
+// parse checks count, memory and names in the order of docs/features/workers-and-lanes.md#lane-errors,
 // and returns the lane and the names that were repeated in its chain.
 func (t laneToken) parse() (lane Lane, repeated []string, err *LaneError) {
 	colon := strings.LastIndexByte(t.text, ':')

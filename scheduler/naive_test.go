@@ -10,7 +10,7 @@ type facts map[[2]string]Fence
 
 func (f facts) Turn(line, user string) Fence { return f[[2]string{line, user}] }
 
-// naive is the order of docs/concepts.md#users-and-order in plain slices and sorts: slow, and
+// naive is the order of docs/features/fairness.md#queue-modes in plain slices and sorts: slow, and
 // written without looking at Board.
 type naive struct {
 	jobs        []Job

@@ -3,7 +3,7 @@
 //	client, err := fairlane.Open(fairlane.Config{Middleware: []fairlane.Middleware{otelfairlane.Tracing()}})
 //
 // Its spans and attributes are the same as those of the Python and TypeScript SDKs; see
-// docs/tracing.md. It is a separate package so that only applications that import it link
+// docs/features/middleware-and-tracing.md. It is a separate package so that only applications that import it link
 // OpenTelemetry.
 package otelfairlane
 

@@ -45,7 +45,7 @@ With --unique, a duplicate prints the ID of the job that holds the key. With --a
 other jobs. --open creates a batch: add its members with --batch, then run "fairlane job seal".
 
 --on-finish adds a callback: a second job that runs after any outcome of this one. Both are enqueued
-atomically, and only the first job's ID is printed. See docs/repair.md#callbacks.
+atomically, and only the first job's ID is printed. See docs/features/repair.md#callbacks.
 
 With --wait, the command waits for the job to finish, prints it, and exits with the same status as
 "fairlane job wait".

@@ -61,10 +61,10 @@ retry is a new job. The command prints the new job IDs or, with --all-matching, 
 
 In a chain or batch, the retry takes the original's place, and retrying again prints the same ID
 unless that job is unsuccessful too. To also retry the jobs that it needs, and those that its failure
-cancelled, use "fairlane job repair". See docs/repair.md.
+cancelled, use "fairlane job repair". See docs/features/repair.md.
 
 A retry keeps the job's saved steps, cursors, children and signals, unless you pass --fresh or
---payload. See docs/resumable-jobs.md#manual-retries.
+--payload. See docs/features/resumable-jobs.md#manual-retries.
 
 With --all-matching, jobs that were already retried are skipped, and prerequisites go first. The
 command shows the number of matching jobs and asks for confirmation. If stdin is not a terminal,

@@ -17,7 +17,7 @@ func newJobRepairCmd(a *app) *cobra.Command {
 		Use: "repair ID... | --all-matching", Short: "Retry a job, the jobs that it needs, and those that its failure cancelled", Args: cobra.ArbitraryArgs,
 		Long: `Repair a chain or batch: retry a job, the unsuccessful prerequisites and members that it needs, and
 the jobs that its failure cancelled. Nothing that succeeded runs again, and a job that was cancelled
-on purpose is retried only if you name it. See docs/repair.md.
+on purpose is retried only if you name it. See docs/features/repair.md.
 
 The command prints the ID of the current job in each named job's place, and the number of retried
 jobs on stderr. --dry-run lists the jobs that would run again, without checking quotas. If a job

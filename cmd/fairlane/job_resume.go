@@ -24,7 +24,7 @@ func newJobSignalCmd(a *app) *cobra.Command {
 		Use: "signal ID NAME [JSON | @FILE | -]", Short: "Send a signal to a job", Args: cobra.RangeArgs(2, 3),
 		Long: `Send a signal to an unfinished job, before or while it waits for it. The optional value is JSON of at
 most 256 KiB. A signal is set once: sending it again is not an error, but the job keeps the first value.
-A job that has finished, or whose wait has timed out, rejects the signal. See docs/resumable-jobs.md#signals.`,
+A job that has finished, or whose wait has timed out, rejects the signal. See docs/features/children-and-signals.md#signals.`,
 		Example: `  id=$(fairlane enqueue book) && fairlane job signal "$id" approved true`,
 	}
 	raw := cmd.Flags().Bool("raw", false, "send the value as raw bytes instead of JSON")
@@ -72,7 +72,7 @@ func newJobCheckpointsCmd(a *app) *cobra.Command {
 		Use: "checkpoints ID", Short: "List a job's saved steps, cursors, children and signals", Args: cobra.ExactArgs(1),
 		Long: `List a job's checkpoints by type and name. The table shortens long values; -o json has them in full, in
 base64. A job that has succeeded has no checkpoints, but "fairlane job list --parent ID" still lists
-its children. See docs/resumable-jobs.md.`,
+its children. See docs/features/resumable-jobs.md.`,
 		Example: "  fairlane job checkpoints 12",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID(args[0])

@@ -62,7 +62,7 @@ The job is then charged one start and its whole --cost, which can leave a debt. 
 therefore admits at most its burst + rate * t, plus the cost of one job for a cost rate.
 
 With --user, and optionally --key, the command overrides --max-running, the rates and the bursts for
-that user or key. See docs/flow-control.md.`,
+that user or key. See docs/features/rate-limits.md.`,
 		Example: `  fairlane limit set llm --max-running 50 --rate 500/1m --cost-rate 60000/1m
   fairlane limit set site --per key --max-running 2
   fairlane limit set site --user ana --key example.org --max-running 8`,

@@ -21,7 +21,7 @@ func newRunCmd(a *app) *cobra.Command {
 		Use: "run", Short: "Run steps and wait for children or signals, in a command under fairlane work",
 		Long: `Use steps, cursors, children and signals in a command that "fairlane work" runs, so that a failure costs
 only the step that failed. These commands reach the worker through the socket in FAIRLANE_RUN, and
-ignore the connection settings. See docs/cli.md#resumable-commands.
+ignore the connection settings. See docs/command-workers.md#resumable-commands.
 
 They exit with status 75 if the job is suspended, and with status 100 after an error that another
 attempt would repeat. With "set -e", the script then exits with that status.`,

@@ -36,7 +36,7 @@ other clients are never overwritten. --prune deletes the schedules in the file's
 missing from the file.
 
 With --dry-run --exit-code, the exit status is 7 if there would be changes and 0 otherwise. See
-docs/schedules.md for the file format.`,
+docs/schedule-files.md for the file format.`,
 		Example: `  fairlane schedule put -f schedules.toml --prune --dry-run
   fairlane schedule put -f schedules.toml --prune --dry-run --exit-code   # check for drift from the file
   fairlane schedule put nightly --spec "0 2 * * *" --zone Europe/Berlin --kind report --json '{"region":"north"}'`}

@@ -31,11 +31,11 @@ func newSimulateCmd(a *app) *cobra.Command {
 
 If you change settings, lanes or workers, the command also simulates the same period with those
 changes. The same jobs arrive at the same times and run for as long as they originally did, and the
-cluster's own state machine makes every decision. See docs/explain.md for what the model leaves out.
+cluster's own state machine makes every decision. See docs/simulate.md for what the model leaves out.
 
 FILE can also be a backup from "fairlane snapshot save", to simulate its backlog. A backup has no
-run times, so pass --run. A change to a worker, queue, user or limit that is not in FILE is
-rejected.`,
+run times, so pass --run. A change to a worker, queue or user that is not in FILE causes a warning,
+and a change to an unknown limit is rejected.`,
 		Example: `  fairlane simulate friday.trace
   fairlane simulate friday.trace --lanes 'w1=fast_lane:1 manual>*:8' --set-queue manual:max_running_per_user=2
   fairlane simulate friday.trace --without-recorded --worker 'a=*:4' --worker 'b=*:4' --order 20
@@ -53,7 +53,7 @@ rejected.`,
 	flags.StringArrayVar(&f.limits, "set-limit", nil, "override a limit's setting with `limit:key=value`, such as llm:rate=500/1m or llm:max_running=8; may be repeated")
 	flags.StringArrayVar(&f.warm, "warm", nil, "set how many affinities a recorded or added worker keeps loaded with `name=number`; the name * matches all other workers; may be repeated")
 	flags.BoolVar(&f.without, "without-recorded", false, "exclude the recorded workers")
-	flags.StringVar(&f.file, "changes", "", "TOML `file` of changes; see docs/explain.md")
+	flags.StringVar(&f.file, "changes", "", "TOML `file` of changes; see docs/simulate.md")
 	flags.BoolVar(&f.again, "resimulate", false, "simulate even without changes, to see how closely the model matches the recording")
 	flags.DurationVar(&f.run, "run", 0, "run time to assume for job kinds that never finish in the trace")
 	flags.DurationVar(&f.until, "until", 0, "stop after this much simulated time (default: when no work is left)")

@@ -34,7 +34,7 @@ the node's current state, every batch that the node applies during --for, and a 
 state.
 
 The file contains unencrypted payloads and results, so protect it as you would that data. See
-docs/explain.md.`,
+docs/simulate.md.`,
 		Example: "  fairlane trace record friday.trace --for 10m",
 	}
 	span := cmd.Flags().Duration("for", time.Minute, "how long to record, up to 1h; 0 records only the current state")

@@ -70,7 +70,7 @@ key if you pass --pass-api-key.
 FAIRLANE_REPORT names a file to which the command can append lines. cost=1250 reports the actual
 cost of the attempt. rate_limited=llm and retry_after=30s pause that limit of the job for all
 workers, and requeue the job without counting toward max_attempts, whatever the exit status is.
-See docs/cli.md for the format.
+See docs/command-workers.md for the format.
 
 FAIRLANE_RUN names the socket through which "fairlane run" saves steps, enqueues children and waits for
 them or for a signal. A wait that suspends the job decides the outcome, whatever the command does next.

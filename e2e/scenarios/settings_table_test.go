@@ -1,6 +1,6 @@
 package scenarios
 
-// spelling is one way to give the connection settings of docs/cli.md.
+// spelling is one way to give the connection settings of docs/connections.md.
 //
 // Names in env lack the prefix FAIRLANE_. They are added to ENDPOINTS={tls}, TLS_CA={ca.pem} and
 // API_KEY={key}, and the value "-" unsets one. TestSettings defines the placeholders. {FILE|FORM}

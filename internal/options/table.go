@@ -13,7 +13,7 @@ const (
 )
 
 // table lists the options in the order in which output and exported schedule files show them.
-// CONTRIBUTING.md says how to add one.
+// docs/extending.md says how to add one.
 var table = []Option{
 	// How the cluster and its queues hand out and keep jobs.
 	{Name: "multi_user", Scopes: Cluster, Unit: Bool, Default: "true",

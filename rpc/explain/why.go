@@ -141,7 +141,7 @@ func endText(a *fsm.WhyAnswer) string {
 	return ""
 }
 
-// ruleName of a step, as docs/explain.md lists them.
+// ruleName of a step, as docs/explain-codes.md lists them.
 func ruleName(kind logv1.StepKind) string {
 	return strings.ToLower(strings.TrimPrefix(kind.String(), "STEP_KIND_"))
 }

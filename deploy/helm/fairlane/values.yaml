@@ -3,7 +3,7 @@
 # Three nodes tolerate one failure, and five tolerate two.
 replicas: 3
 
-# Build the image with `make release && docker build -t fairlane bin/release`.
+# docs/install.md shows how to build the image.
 image:
   repository: fairlane
   # Quote a tag that looks like a number: YAML reads 2.0 as 2, and 010 as 8.
@@ -33,13 +33,13 @@ gossip:
   # A Secret whose entry "keys" holds the output of `fairlane gossip keygen`. Default: generated.
   existingSecret: ""
 
-# Kubernetes rejects an upgrade that changes these. See docs/kubernetes.md#enlarge-the-volumes.
+# Kubernetes rejects an upgrade that changes these. See docs/kubernetes-upgrades.md#enlarge-the-volumes.
 persistence:
   size: 20Gi
   # Default: the cluster's default class. Choose block storage with a fast fsync.
   storageClass: ""
 
-# The limit leaves space for the default maximum state of 1 GiB. See docs/performance.md for sizing.
+# The limit leaves space for the default maximum state of 1 GiB. See docs/sizing.md.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 4Gi}

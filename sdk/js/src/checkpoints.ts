@@ -11,7 +11,7 @@ import { resultOf } from "./types.js";
 import { isBytes, tagOf } from "./values.js";
 import { fromBase64, type Json } from "./wire.js";
 
-// The names and values of checkpoints, and the client's access to them. See docs/resumable-jobs.md.
+// The names and values of checkpoints, and the client's access to them. See docs/features/resumable-jobs.md.
 
 export type CheckpointType = "step" | "cursor" | "child" | "signal";
 

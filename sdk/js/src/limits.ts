@@ -25,7 +25,7 @@ export interface LimitNumbers {
   costBurst?: number;
 }
 
-/** A limit's settings. Omitted fields stay unchanged. See docs/flow-control.md. */
+/** A limit's settings. Omitted fields stay unchanged. See docs/features/rate-limits.md. */
 export interface LimitSettings extends LimitNumbers {
   /** What the limit counts separately. Defaults to "cluster". */
   per?: "cluster" | "user" | "key";

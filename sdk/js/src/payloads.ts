@@ -6,7 +6,7 @@ import { isBytes, isError } from "./values.js";
 import { fromBase64, toBase64, type Json } from "./wire.js";
 
 // Arguments and results on their way to the cluster and back: first the codec, then the store.
-// docs/howto/large-values.md specifies the reference that replaces a stored value.
+// docs/features/large-values.md specifies the reference that replaces a stored value.
 
 /** Bytes is a Uint8Array as WebCrypto accepts it. */
 export type Bytes = Uint8Array<ArrayBuffer>;
@@ -143,7 +143,7 @@ export class Payloads {
     const { sha256, size, type } = fieldsOf(reference);
     const sized = typeof size === "number" && Number.isSafeInteger(size) && size >= 0;
     if (!isStoreKey(sha256) || !sized || (type !== "json" && type !== "bytes"))
-      throw failure(what, "the reference to a stored value is malformed; see docs/howto/large-values.md");
+      throw failure(what, "the reference to a stored value is malformed; see docs/features/large-values.md");
     if (size > this.maxSize)
       throw failure(what, `the value has ${size} bytes; raise the store's maxSize, which is ${this.maxSize}`);
     let data: unknown;

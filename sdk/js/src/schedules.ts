@@ -12,7 +12,7 @@ import { tidy } from "./tidy.js";
 import type { State } from "./types.js";
 import type { Json } from "./wire.js";
 
-/** Defines when a job is enqueued, like a cron entry. See docs/schedules.md. */
+/** Defines when a job is enqueued, like a cron entry. See docs/features/schedules.md. */
 export interface Schedule extends ScheduleOptions {
   name: string;
   /**
@@ -67,7 +67,7 @@ export interface FireTime {
 export interface Tick {
   number: string;
   result: "fired" | "missed" | "skipped" | "coalesced";
-  /** A reason listed in docs/schedules.md. `text` explains it. */
+  /** A reason listed in docs/features/schedules.md. `text` explains it. */
   reason: string;
   text: string;
   firstFireMs: number;

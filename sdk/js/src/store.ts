@@ -5,7 +5,7 @@ import { checkNames } from "./options.js";
 /**
  * Holds large arguments and results, so that the job carries only a reference. A key is the SHA-256 of
  * the data, as 64 lowercase hexadecimal digits. The SDK verifies what it reads, and never deletes an
- * object. See docs/howto/large-values.md.
+ * object. See docs/features/large-values.md.
  */
 export interface Store {
   /** Stores the data durably. If the key exists, write it again, so that the object's age starts over. */

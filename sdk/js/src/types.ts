@@ -356,7 +356,7 @@ export interface Event {
   /** The event's ID, which is the same on every node. Pass it to `events` as `after` to resume. */
   id: string;
   /**
-   * The type of event, such as job_claimed; docs/http-api.md lists them. The kind reset means that
+   * The type of event, such as job_claimed; docs/features/events.md lists them. The kind reset means that
    * earlier events were lost, so reload any state that you derive from events.
    */
   kind: string;

@@ -118,7 +118,7 @@ class AsyncJob(Generic[R]):
         """Retry this job, the unsuccessful jobs that it needs, and those that its failure cancelled. Return the current job.
 
         Nothing that succeeded runs again, and the job can be in any state. If one job cannot be retried, this retries
-        the others and then raises that job's error. Repeating the repair continues it. See docs/repair.md.
+        the others and then raises that job's error. Repeating the repair continues it. See docs/features/repair.md.
         """
         current = await repair(self._client._operations, self.id)
         return AsyncJob(self._client, current.id, self._result, current.deduplicated)

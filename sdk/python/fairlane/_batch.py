@@ -122,7 +122,7 @@ class Batch(BatchBase, Generic[R]):
     A ``with`` block seals it at the end. If the block raises before the batch is sealed, the batch and its members are
     cancelled. In a handler, a batch with an idempotency key instead stays open if the job runs again, and the next
     attempt gets the existing members. If ``job.deduplicated`` is true, the block never cancels the batch. See
-    docs/dependencies.md#batch-helpers.
+    docs/features/batch-helpers.md.
     """
 
     def __init__(self, job: Job[R], user: str, keyed: bool = False, parent: object = None) -> None:

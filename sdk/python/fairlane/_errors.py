@@ -103,7 +103,7 @@ class ResultsMissing(FairlaneError):
         else:
             message = (
                 f"{missing} of the prerequisites of job {job} were deleted, so their results are gone (see "
-                "docs/dependencies.md#kept-results). Read the rest with results(allow_missing=True)"
+                "docs/features/dependencies-and-batches.md#kept-results). Read the rest with results(allow_missing=True)"
             )
         super().__init__("RESULTS_MISSING", message, metadata={"job": str(job), "missing": str(missing)})
         self.missing = missing

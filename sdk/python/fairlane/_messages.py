@@ -325,7 +325,7 @@ class ScheduleInfo:
 class Tick:
     """The outcome of one fire time of a schedule, or of several consecutive ones.
 
-    ``result`` is fired, missed, skipped or coalesced; docs/schedules.md lists the reasons.
+    ``result`` is fired, missed, skipped or coalesced; docs/features/schedules.md lists the reasons.
     """
 
     result: str = _json("result", str, "")

@@ -1,6 +1,6 @@
 """Arguments and results between their encoded form and the cluster: first the codec, then the store.
 
-docs/howto/large-values.md specifies the reference that replaces a stored value.
+docs/features/large-values.md specifies the reference that replaces a stored value.
 """
 
 from __future__ import annotations
@@ -137,4 +137,4 @@ def _with_payload(job: Mapping[str, Any], data: bytes, form: str) -> dict[str, A
 
 
 def _malformed(what: str) -> FairlaneError:
-    return FairlaneError("STORE", f"{what}: the reference to a stored value is malformed; see docs/howto/large-values.md")
+    return FairlaneError("STORE", f"{what}: the reference to a stored value is malformed; see docs/features/large-values.md")

@@ -1,4 +1,4 @@
-"""The methods of a Run that use checkpoints, and their awaitable forms. docs/resumable-jobs.md has the rules."""
+"""The methods of a Run that use checkpoints, and their awaitable forms. docs/features/resumable-jobs.md has the rules."""
 
 from __future__ import annotations
 

@@ -149,7 +149,7 @@ type LaneSources struct {
 	File                    *File
 }
 
-// Lanes decides what a worker's lanes are, in the grammar of docs/concepts.md; whether they are well formed is the parser's to
+// Lanes decides what a worker's lanes are, in the grammar of docs/features/workers-and-lanes.md; whether they are well formed is the parser's to
 // say. Lanes and capacity are two spellings of one setting: both given, by flag or by variable, is an error, also across
 // the two; the file counts only when neither flag nor variable says anything.
 func Lanes(s LaneSources) (string, error) {

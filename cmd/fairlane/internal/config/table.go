@@ -11,7 +11,7 @@ import (
 var boolean, integer, list = reflect.TypeFor[bool](), reflect.TypeFor[int64](), reflect.TypeFor[[]string]()
 
 // Settings are the flags whose values may also come from a variable or from the file. Variables that a job's command
-// finds in its environment (FAIRLANE_USER, FAIRLANE_QUEUE and their like, see docs/cli.md) are never settings: a command
+// finds in its environment (FAIRLANE_USER, FAIRLANE_QUEUE and their like, see docs/command-workers.md) are never settings: a command
 // that enqueues more jobs would inherit them unseen.
 var Settings = []Setting{
 	{Flag: "output", Env: "FAIRLANE_OUTPUT", Key: "client.output", Reason: "Tables are for people; scripts ask for JSON."},

@@ -1,5 +1,5 @@
 // Package report reads the file through which a command of "fairlane work" reports its actual cost
-// and a rate limit. The file has one name=value on each line; see docs/cli.md#report-costs-and-rate-limits.
+// and a rate limit. The file has one name=value on each line; see docs/command-workers.md#report-costs-and-rate-limits.
 package report
 
 import (

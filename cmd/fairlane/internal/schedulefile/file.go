@@ -84,10 +84,10 @@ var crontab = regexp.MustCompile(`^(\s|#.*\n|[A-Z_]+ *=.*\n)*(@[a-z]+|[\d*]\S*[ 
 func syntaxError(path string, text []byte, err error) error {
 	if crontab.Match(text) {
 		return &config.FileError{Path: path, Message: "this file looks like a crontab, but it must be TOML. For each line, add a [[schedule]] table " +
-			"with name, spec and kind, and run the command with fairlane work; see docs/schedules.md"}
+			"with name, spec and kind, and run the command with fairlane work; see docs/schedule-files.md"}
 	}
 	if otherFormat.Match(text) && textfile.Cause(text, 1) == nil {
-		return &config.FileError{Path: path, Message: `this file looks like YAML or JSON, but it must be TOML. Start with group = "...", then add a [[schedule]] table with name, spec and kind for each schedule; see docs/schedules.md`}
+		return &config.FileError{Path: path, Message: `this file looks like YAML or JSON, but it must be TOML. Start with group = "...", then add a [[schedule]] table with name, spec and kind for each schedule; see docs/schedule-files.md`}
 	}
 	return config.SyntaxError(path, text, err)
 }

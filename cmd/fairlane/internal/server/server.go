@@ -112,7 +112,7 @@ func (o nodeOptions) checkPages() error {
 	return errors.Join(problems...)
 }
 
-// DefaultLogStore is the faster one; docs/storage.md#stored-formats compares them.
+// DefaultLogStore is the faster one; docs/storage.md#the-data-directory compares them.
 const DefaultLogStore = "raft-wal"
 
 // complete checks the flags together and makes the node's options of them.

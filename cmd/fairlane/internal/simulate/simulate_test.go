@@ -55,7 +55,7 @@ func TestOneSlot(t *testing.T) {
 	}
 }
 
-// TestOrder of the example of docs/concepts.md#users-and-order, in both modes.
+// TestOrder of the example of docs/features/fairness.md#queue-modes, in both modes.
 func TestOrder(t *testing.T) {
 	s := newScene(t)
 	session := s.worker("w", "q:1")

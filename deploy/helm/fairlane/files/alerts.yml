@@ -34,13 +34,13 @@ groups:
         for: 5m
         annotations:
           summary: A node's certificate, or a certificate authority (CA) in its chain, expires soon.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/howto/own-ca.md#renew-certificates-or-replace-the-ca
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/tls.md#renew-a-certificate
       - alert: FairlaneCertificateBypassesKeys
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="certificate_bypass"})
         for: 5m
         annotations:
           summary: A certificate is used without an API key, which bypasses prefixes and quotas.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/security.md#require-api-keys-with-certificates
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/authentication.md#require-api-keys-with-certificates
       - alert: FairlaneAPIKeyExpiring
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="key_ends"})
         for: 5m
@@ -100,7 +100,7 @@ groups:
         for: 5m
         annotations:
           summary: A queue, user or API key is at or near a quota.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/howto/multi-tenant.md#set-quotas
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/quotas.md#set-quotas
 
   # These need an observer outside the cluster, or a trend.
   - name: fairlane-nodes
@@ -136,7 +136,7 @@ groups:
           severity: critical
         annotations:
           summary: Prometheus receives no metrics from any node.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/alerts.md#prometheus-and-grafana
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/monitoring.md#prometheus-and-grafana
       - alert: FairlaneRequestsRefused
         expr: sum by (namespace, job, reason) (rate(fairlane_refusals_total{reason=~"STATE_FULL|BUSY|INTERNAL"}[5m])) > 0
         for: 6m
@@ -168,7 +168,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.instance }} has missed two backups.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/operations.md#backups
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/backups.md
       - alert: FairlaneScheduleOverdue
         expr: min by (namespace, job) (fairlane_schedule_overdue_seconds) > 30
         for: 1m

@@ -30,7 +30,7 @@ export { Discard, GiveBack, RateLimited, RetryAfter, Snooze } from "./steer.js";
 export interface WorkerOptions {
   /**
    * The queues to serve and the concurrency, such as "fast_lane:1 manual>*:4". See
-   * docs/concepts.md.
+   * docs/features/workers-and-lanes.md.
    */
   lanes: string;
   /**

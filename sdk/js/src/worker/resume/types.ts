@@ -4,7 +4,7 @@ import type { Run } from "../run.js";
 
 /**
  * The run that a worker passes to a handler: a `Run` with checkpoints. A handler that uses them runs again from
- * the top after a failure or a wait, and skips what it has saved. See docs/resumable-jobs.md.
+ * the top after a failure or a wait, and skips what it has saved. See docs/features/resumable-jobs.md.
  */
 export interface ResumableRun extends Run, ResumeMethods {
   /** The ID of the first job in this place of a chain or batch. It differs from `id` only in a retry that took that place. */
