@@ -128,6 +128,35 @@ func TestPages(t *testing.T) {
 	}
 }
 
+// The Prometheus rules of version 0.3 link to these headings on the main branch. TestLinks keeps
+// them, because they are cited here: docs/alerts.md#prometheus-and-grafana,
+// docs/howto/multi-tenant.md#set-quotas, docs/operations.md#backups and
+// docs/operations.md#renew-a-certificate.
+
+// TestIndex: the index lists every page, and the pages for users name no test and no commit.
+func TestIndex(t *testing.T) {
+	files := documents(t)
+	forUsers, forContributors, _ := strings.Cut(files["docs/README.md"], "\n## Contribute\n")
+	commit := regexp.MustCompile(`\b[0-9a-f]{7}\b`)
+	for path, text := range files {
+		name, inManual := strings.CutPrefix(path, "docs/")
+		if !inManual || !strings.HasSuffix(name, ".md") || name == "README.md" || strings.Contains(forContributors, "("+name+")") {
+			continue
+		}
+		if !strings.Contains(forUsers, "("+name+")") {
+			t.Errorf("docs/README.md does not list %s", name)
+		}
+		if test := namedTest.FindString(strings.ReplaceAll(text, "TestCase", "")); test != "" {
+			t.Errorf("%s names %s, which belongs in docs/test-coverage.md", path, test)
+		}
+		for _, word := range commit.FindAllString(text, -1) {
+			if name != "compatibility.md" && strings.ContainsAny(word, "abcdef") && strings.ContainsAny(word, "0123456789") {
+				t.Errorf("%s names the commit %s; use its version from docs/compatibility.md", path, word)
+			}
+		}
+	}
+}
+
 // isManual reports whether a file is a page of the manual, other than a look-up page.
 func isManual(path string) bool {
 	return path == "README.md" || path == "CONTRIBUTING.md" ||
