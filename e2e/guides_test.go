@@ -25,7 +25,10 @@ var testedElsewhere = []string{
 	"../docs/howto/web-server.md",      // sdk/js/test/web.test.ts
 }
 
-const featurePages = "../docs/features/"
+const (
+	tutorial     = "../docs/tutorial.md"
+	featurePages = "../docs/features/"
+)
 
 // runningCluster is what the feature pages assume that the reader has done.
 var runningCluster = []guideStep{
@@ -50,7 +53,7 @@ func TestGuides(t *testing.T) {
 		testenv.Unprivileged(t, "permission to create namespaces")
 	}
 	t.Parallel()
-	for _, pattern := range []string{"../docs/tutorial.md", featurePages + "*.md", "../docs/howto/*.md", "../examples/*/README.md"} {
+	for _, pattern := range []string{tutorial, featurePages + "*.md", "../docs/howto/*.md", "../examples/*/README.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("no page matches %s: %v", pattern, err)
@@ -88,6 +91,9 @@ func followGuide(t *testing.T, path string) {
 	if strings.HasPrefix(path, featurePages) {
 		steps = slices.Concat(runningCluster, steps)
 	}
+	if path == tutorial {
+		steps = slices.Concat(readmeSteps(t), steps)
+	}
 	dir, env := readerCheckout(t, path)
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
@@ -109,6 +115,19 @@ func followGuide(t *testing.T, path string) {
 	if err != nil {
 		t.Errorf("step %d of %d: %v", len(outputs), len(steps), err)
 	}
+}
+
+// readmeSteps returns the README's quick start, from which the tutorial continues.
+func readmeSteps(t *testing.T) []guideStep {
+	t.Helper()
+	page, err := os.ReadFile("../README.md")
+	steps, _ := parseGuide(string(page))
+	if len(steps) != 2 || !strings.HasPrefix(steps[0].commands, "make dev ") {
+		t.Fatalf("the README does not have make dev and then a first job: %v, %v", steps, err)
+	}
+	steps[0].commands = "./bin/fairlane dev\n" // the binary is already built
+	steps[1].output = []string{"Job 1 is pending...", "state succeeded"}
+	return steps
 }
 
 // readerCheckout returns the directory and environment of a reader who has run make build and
