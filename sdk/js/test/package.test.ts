@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
-import { cpSync, readFileSync, symlinkSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test, type TestContext } from "node:test";
 import { startCluster } from "../src/testing.js";
 import { freePort, owned } from "./cluster.js";
+import { globals, imports } from "./manual-prelude.js";
 import { Project, root } from "./project.js";
 
 // The package as a user gets it: installed in an empty project, without a registry.
@@ -41,29 +42,20 @@ test("the first program of the README runs, installed from the folder and from a
   }
 });
 
-test("all TypeScript of the README compiles, as strictly as can be, for Node and for bundlers", () => {
-  const imports = `
-    import { Client, reasonOf, task } from "@fairlane/client";
-    import { Worker } from "@fairlane/client/worker";\n`;
-  // What the reader's program has.
-  const globals = `
-    declare const process: { env: Record<string, string | undefined> };
-    declare const url: string;
-    declare const endpoints: string[];
-    declare const args: { url: string; width: number };
-    declare const resize: import("@fairlane/client").Task<{ url: string; width: number }, { path: string }>;
-    declare const client: import("@fairlane/client").Client;
-    declare const worker: import("@fairlane/client/worker").Worker;
-    declare function shrink(image: Response, width: number): Promise<string>;
-    declare function shrinkImage(args: unknown, run: import("@fairlane/client/worker").Run): Promise<string>;
-    declare function myRoute(client: import("@fairlane/client").Client): Promise<void>;
-    declare function retryWithTheSameIdempotencyKey(): void;\n`;
+test("all TypeScript of the README and the feature pages compiles strictly, for Node and for bundlers", () => {
   const files = blocks
     .filter(({ language }) => language === "ts")
     .map(({ text }, i) => ({ name: `readme${i}.mts`, text }));
-  assert(files.length > 8);
+  assert(files.length > 4);
+  const features = root + "../../docs/features/";
+  for (const page of readdirSync(features).filter((name) => name.endsWith(".md"))) {
+    const found = [...readFileSync(features + page, "utf8").matchAll(/```ts\n([^]*?)```/g)];
+    assert(found.length > 0, `${page} has no TypeScript example`);
+    files.push(...found.map(([, text], i) => ({ name: `${page}${i}.mts`, text: text! })));
+  }
+  assert(files.length > 20);
   for (const { name, text } of files)
-    packed.write(name, (text.includes('from "@fairlane/') ? "" : imports) + text + "\nexport {};\n");
+    packed.write(name, (text.includes('from "@fairlane/client"') ? "" : imports) + text + "\nexport {};\n");
   packed.write("globals.d.ts", globals);
   symlinkSync(join(root, "node_modules/zod"), join(packed.dir, "node_modules/zod"));
   const strict = ["--noEmit", "--strict", "--target", "es2022", "--lib", "es2023,esnext.disposable,dom"];

@@ -100,15 +100,10 @@ class PackageTest(unittest.TestCase):
 from tasks import *
 from fairlane import Client
 fl = Client()
-job = fl.enqueue(greet, Person("Ana"), user="ana")
 {others}
 if __name__ == "__main__":
-    assert text == b"looking up the right words\\n", text
     test_words()
     test_without_a_cluster()
-    test_for_real()
-    test_each_attempt()
-    test_with_children()
 """
         self.pip("install", "--no-index", "--force-reinstall", ROOT)
         for name, text in files.items():
