@@ -2,16 +2,16 @@ import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Client } from "@fairlane/client";
 
-/** Traffic is a light, varying load on three queues, in which webhooks can be made to fail. */
+/** Traffic is a light, varying load on three queues, in which the chat model can be made to fail. */
 export interface Traffic {
-  webhooksFail: boolean;
+  chatFails: boolean;
   stop(): Promise<void>;
 }
 
 const queues = [
-  { queue: "emails", kind: "email.send", perSecond: 4, runMs: 250, slots: 4 },
-  { queue: "webhooks", kind: "webhook.post", perSecond: 3, runMs: 400, slots: 5 },
-  { queue: "thumbnails", kind: "image.resize", perSecond: 2, runMs: 1300, slots: 4 },
+  { queue: "embeddings", kind: "text.embed", perSecond: 4, runMs: 250, slots: 4 },
+  { queue: "chat", kind: "chat.complete", perSecond: 3, runMs: 400, slots: 5 },
+  { queue: "speech", kind: "audio.transcribe", perSecond: 2, runMs: 1300, slots: 4 },
 ];
 
 export function startTraffic(client: Client): Traffic {
@@ -41,9 +41,10 @@ export function startTraffic(client: Client): Traffic {
       while (!stopped.signal.aborted) {
         const { claim } = await send<{ claim?: { fence: string } }>("Claim", { waitMs: 2000 });
         if (!claim) continue;
-        const fails = traffic.webhooksFail && queue === "webhooks" && Math.random() < 0.9;
+        const fails = traffic.chatFails && queue === "chat" && Math.random() < 0.9;
         await pause(fails ? 900 + 600 * Math.random() : runMs * (0.4 + 2 * Math.random() ** 3));
-        const failure = { error: "POST https://hooks.example.com: 503 Service Unavailable" };
+        if (stopped.signal.aborted) return; // the job stays running for the screenshot
+        const failure = { error: "POST /v1/chat/completions: 503 Service Unavailable" };
         await send("Finish", { fence: claim.fence, ...(fails ? { failure } : { success: {} }) });
       }
     };
@@ -61,7 +62,7 @@ export function startTraffic(client: Client): Traffic {
   };
   const running = Promise.all(queues.map(run));
   const traffic: Traffic = {
-    webhooksFail: false,
+    chatFails: false,
     stop: async () => {
       stopped.abort();
       await running;
