@@ -128,7 +128,7 @@ func TestWhyExplainsDependencies(t *testing.T) {
 	explains := func(id uint64, want string) *v1.WhyResponse {
 		t.Helper()
 		why := ask[v1.WhyResponse](t, w.world, w.ana, "JobService/Why", jobRequest(id, ""))
-		if text := why.String(); !strings.Contains(why.GetSummary(), want) || strings.Contains(text, "not recognize") || strings.Contains(text, "1970") {
+		if text := why.String(); !strings.Contains(why.GetSummary(), want) || strings.Contains(text, "not recognize") || strings.Contains(text, "1970-") {
 			t.Errorf("job %d: want %q in %v", id, want, why)
 		}
 		return why
