@@ -25,6 +25,7 @@ var passing = map[string]string{
 	"cmd/fairlane/internal/report":         "a report lives as long as its attempt",
 	"internal/endpoint/socket.go":          "a socket lives as long as its process",
 	"internal/options/gen":                 "generated source, which can be generated again",
+	"internal/buildinfo/gen":               "generated source, which can be generated again",
 	"cluster/payloads.go":                  "payloads are rebuilt from the log and the snapshot",
 	"cluster/durable":                      "this package",
 	"cluster/owner":                        "called by this package",
