@@ -28,6 +28,7 @@ can_build() {
 # guide SDK prints its README with absolute links, because a package does not contain the manual.
 guide() {
 	base=https://github.com/fairlane-scheduler/fairlane/blob/$commit
+	# shellcheck disable=SC2016 # the backticks match code fences
 	sed -E -e '/^```/,/^```/b' \
 		-e "s|\]\(\.\./\.\./|]($base/|g" \
 		-e "s|\]\(\.\./|]($base/sdk/|g" \

@@ -39,7 +39,7 @@ func TestRelease(t *testing.T) {
 	startControlPlane(t)
 	startKubelet(t, m)
 	admin := d.installChart(t)
-	key := admin.must(t, "key", "create", "app", "--role=client", "--role=worker")
+	key := admin.must(t, "key", "create", "app", "--role=client", "--role=worker", "--user=*")
 	d.env = []string{"FAIRLANE_ENDPOINTS=" + admin.endpoints, "FAIRLANE_TLS_CA=" + admin.ca, "FAIRLANE_API_KEY=" + key}
 	t.Run("wheel", d.testWheel)
 	t.Run("npm", d.testNPM)
