@@ -25,8 +25,8 @@ With --repair auto, a node that finds its data corrupt asks the leader to remove
 voters have committed the removal, the node moves its data to corrupt-TIME in the data directory and
 joins as a new member. It waits while the others have no majority, and it never bootstraps. It exits
 with status 70 instead if the cluster has fewer than three voters, if its node ID is in doubt, or if
-two such copies already exist. A node that finds corruption while it runs exits with status 75 and
-repairs itself at the next start.
+two such copies already exist. A running node that has to exit because of corruption uses status 75,
+and repairs itself at the next start.
 
 The exit status tells a supervisor whether to restart the node. Status 70 means that the node was
 removed, or that its data is corrupt or was written by a newer version. Status 78 means that the
