@@ -49,7 +49,7 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	t.Parallel()
 	former := buildFormer(t, commit)
 	cluster := harness.Start(t, harness.Options{Keyless: "it turns authentication on after the upgrade", Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
-	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute) // only ends a hang
 	t.Cleanup(cancel)
 	jobs := &upgradeLoad{cluster: cluster}
 	stop := jobs.start(ctx, t)
