@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/fairlane-scheduler/fairlane/scheduler"
+import (
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
+)
 
 // ClaimStartsHold reports whether the next claim in a queue makes an earlier job hold a limit,
 // instead of getting the job that is first.
@@ -21,3 +24,13 @@ func (m *Machine) HasFollowUps() bool { return m.hasFollowUps() }
 
 // CheckpointsStored includes those that follow-ups have yet to delete.
 func (m *Machine) CheckpointsStored() int { return m.checkpoints.Len() }
+
+// StoppedByHolds returns those of the jobs that a hold on a limit stops, according to the board.
+func (m *Machine) StoppedByHolds(jobs []*logv1.Job) (stopped []JobID) {
+	for _, j := range jobs {
+		if job := boardJob(j); m.board.IsHeld(&job) {
+			stopped = append(stopped, job.ID)
+		}
+	}
+	return stopped
+}

@@ -247,17 +247,24 @@ func (m *Machine) untilRoom(h *limitHold) int64 {
 
 // reviewLimitHold ends a hold that is over, and lets jobs start if it no longer needs to stop them.
 func (m *Machine) reviewLimitHold(h limitHold) {
-	rec, _ := m.jobs.FindActive(h.job)
-	job := boardJob(rec.Job)
 	if h.ends <= m.lease {
+		rec, _ := m.jobs.FindActive(h.job)
+		job := boardJob(rec.Job)
 		rest := m.holdLength(&h, &job)
 		if wider := m.widerGate(&h.Hold); wider.changed == h.seen {
 			h.doublings = min(h.doublings+1, maxHoldDoublings)
 		}
 		h.ends, h.stops, h.seen = 0, false, later(m.wall, rest)
 	}
-	h.stops = h.stops && m.wouldClose(&h.Hold, h.cost) && m.mayHoldLimit(&h.Hold, &job)
+	h.stops = h.stops && m.keepsStopping(&h)
 	m.storeLimitHold(h)
+}
+
+// keepsStopping reports whether a hold still has a reason to stop later jobs.
+func (m *Machine) keepsStopping(h *limitHold) bool {
+	rec, _ := m.jobs.FindActive(h.job)
+	job := boardJob(rec.Job)
+	return m.wouldClose(&h.Hold, h.cost) && m.mayHoldLimit(&h.Hold, &job)
 }
 
 // reviewLimitHolds is for a claim that has ended.

@@ -72,16 +72,16 @@ type rehearsal struct {
 	accounts *btree.BTreeG[account]
 	lines    *btree.BTreeG[lineState]
 
-	gates   map[gateID]*gateLive // as they would be
+	gates   map[gateID]*gate // as they were
 	taken   []choice
-	holds   []scheduler.Hold // that would begin
+	holds   []scheduler.Hold // that would begin or end
 	touched map[account]bool // only users and lines
 	ended   uint64           // the fence of a claim that seems to have ended; 0: none
 }
 
 func (m *Machine) rehearse(s *session, lane uint32) *rehearsal {
 	r := &rehearsal{m: m, session: s, lane: lane, turns: m.turns, accounts: m.accounts, lines: m.lines,
-		gates: map[gateID]*gateLive{}, touched: map[account]bool{}}
+		gates: map[gateID]*gate{}, touched: map[account]bool{}}
 	if s != nil {
 		r.warmth = m.live[s.id].warmth
 	}
@@ -93,11 +93,12 @@ func (m *Machine) rehearse(s *session, lane uint32) *rehearsal {
 func (r *rehearsal) undo() {
 	m := r.m
 	m.turns, m.accounts, m.lines = r.turns, r.accounts, r.lines
-	for id := range r.gates { // in any order: a board does not depend on it
-		m.board.SetGate(id, m.gateLive[id].rec.closed)
+	for _, g := range r.gates { // in any order: a board does not depend on it
+		r.putGate(g)
 	}
 	for _, h := range r.holds {
-		m.board.SetHold(h, false)
+		stored, _ := m.limitHolds.Get(limitHold{Hold: h})
+		m.board.SetHold(h, stored.stops)
 	}
 	for i := len(r.taken) - 1; i >= 0; i-- {
 		job := r.taken[i].Job
@@ -114,6 +115,7 @@ func (r *rehearsal) undo() {
 		j := m.claimed(c).Job
 		m.countRunning(j.Queue, j.User, 1)
 		m.occupy(r.ended, j)
+		m.countLimited(j, gateUse{running: 1})
 		m.batch = current{} // nothing became ready
 	}
 }
@@ -130,9 +132,16 @@ func (r *rehearsal) endOldest() *workerUse {
 		r.ended = fence
 		m.countRunning(j.Queue, j.User, -1)
 		m.vacate(j)
+		m.countLimited(j, gateUse{running: -1})
 		if c.charges != nil {
-			r.changeGates(j, func(_ int, live *gateLive) { live.running-- })
+			r.changeGates(j, nil)
 			r.settle(proto.CloneOf(c.charges), j, m.lease)
+		}
+		job := boardJob(j)
+		for _, h := range m.holdsOn(&job) {
+			if h.stops && !m.keepsStopping(&h) {
+				r.setHold(h.Hold, false)
+			}
 		}
 		uses := usesOf(j)
 		return live.with(r.session, r.lane, &uses, -1)
@@ -140,17 +149,36 @@ func (r *rehearsal) endOldest() *workerUse {
 	panic("broken invariant: a lane is full without a claim")
 }
 
-func (r *rehearsal) changeGates(j *logv1.Job, change func(per int, live *gateLive)) {
+// changeGates opens or closes a job's gates, after charging a start unless that is nil.
+func (r *rehearsal) changeGates(j *logv1.Job, start *logv1.Charges) {
+	m := r.m
 	for per, id := range namedIn(j).gates(j.User) {
-		live := r.gates[id]
-		if live == nil {
-			own := r.m.gateLive[id]
-			live = &gateLive{rec: r.m.refilled(own.rec, r.m.wall), gateUse: own.gateUse}
-			r.gates[id] = live
+		live := m.gateLive[id]
+		r.gates[id] = cmp.Or(r.gates[id], live.rec)
+		g := m.refilled(live.rec, m.wall)
+		if start != nil {
+			g.spend(1, start.Costs[per])
+			g.taken = m.wall
 		}
-		change(per, live)
-		r.m.board.SetGate(id, live.rec.isShut(live.running))
+		if g.closed = g.isShut(live.running); g.closed != live.rec.closed {
+			g.changed = max(m.wall, 1)
+		}
+		r.putGate(g)
 	}
+}
+
+// putGate shows a gate to the board and to the rules for scarce and held limits, without storing it.
+func (r *rehearsal) putGate(g *gate) {
+	live := r.m.gateLive[g.gateID]
+	if g.closed != live.rec.closed {
+		r.m.setGate(g.gateID, g.closed)
+	}
+	live.rec = g
+}
+
+func (r *rehearsal) setHold(h scheduler.Hold, stops bool) {
+	r.holds = append(r.holds, h)
+	r.m.board.SetHold(h, stops)
 }
 
 func (r *rehearsal) settle(c *logv1.Charges, j *logv1.Job, now int64) {
@@ -194,8 +222,7 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 			break
 		}
 		if list := m.holdsAgainst(&c); len(list) > 0 && list[len(list)-1].stops {
-			r.holds = append(r.holds, list[len(list)-1].Hold)
-			m.board.SetHold(r.holds[len(r.holds)-1], true)
+			r.setHold(list[len(list)-1].Hold, true)
 			continue
 		}
 		r.taken = append(r.taken, c)
@@ -212,7 +239,7 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 		rec, _ := m.jobs.FindActive(uint64(c.Job.ID))
 		j := rec.Job
 		if charges, _ := m.chargeAccounts(&c, j, m.modeOf(c.Line), o.OnlyUser); charges != nil {
-			r.changeGates(j, func(per int, live *gateLive) { live.rec.spend(1, charges.Costs[per]) })
+			r.changeGates(j, charges)
 			a, _ := m.accountOf(scheduler.Line{Name: c.Line}, j.User)
 			if charges.LimitSinceMs != 0 {
 				a, _ = m.accountOf(sharedLine(j), j.User)

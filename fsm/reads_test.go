@@ -323,10 +323,11 @@ func TestOrderIsTrue(t *testing.T) {
 				return err
 			}
 			states++
+			stopped := s.m.StoppedByHolds(waitingJobs(s.m))
 			n := pick(&h.dice, 1, 5, 1000)
 			queue := pick(&h.dice, drawnQueues...)
-			if list, known := s.m.OrderOfQueue(queue, n); known {
-				if err := queueOrderIsTrue(s, queue, list, n); err != nil {
+			if _, known := s.m.OrderOfQueue(queue, n); known {
+				if err := queueOrderIsTrue(s, queue, n); err != nil {
 					return fmt.Errorf("queue %s: %w", queue, err)
 				}
 			}
@@ -340,11 +341,18 @@ func TestOrderIsTrue(t *testing.T) {
 			if !known {
 				return fmt.Errorf("worker %s lane %d is not known", w.Name, lane)
 			}
+			if err := s.m.CheckInvariants(); err != nil {
+				return fmt.Errorf("after the previews: %w", err)
+			}
+			if now := s.m.StoppedByHolds(waitingJobs(s.m)); !slices.Equal(now, stopped) {
+				return fmt.Errorf("holds stop the jobs %v after the previews, and %v before", now, stopped)
+			}
 			if len(s.m.Passed(1))+len(w.Backoffs) > 0 { // a hold or a probe can change the order
 				continue
 			}
 			lanes++
 			jobs += len(list)
+			backoffs := s.backoffs()
 			if w.Lanes[lane].Running == w.Lanes[lane].Lane.GetSlots() && !w.Draining {
 				full++
 				fences, _, _ := s.laneClaims(w.Session, lane)
@@ -352,7 +360,7 @@ func TestOrderIsTrue(t *testing.T) {
 					return err
 				}
 			}
-			if err := s.claimsAre(uint64(w.Session), lane, list, n); err != nil {
+			if err := s.claimsAre(uint64(w.Session), lane, list, n, backoffs); err != nil {
 				return fmt.Errorf("worker %s lane %d: %w", w.Name, lane, err)
 			}
 		}
@@ -364,7 +372,7 @@ func TestOrderIsTrue(t *testing.T) {
 	}
 }
 
-func queueOrderIsTrue(s *still, queue string, list []fsm.OrderedJob, n int) error {
+func queueOrderIsTrue(s *still, queue string, n int) error {
 	world, err := s.again()
 	if err != nil {
 		return err
@@ -373,12 +381,22 @@ func queueOrderIsTrue(s *still, queue string, list []fsm.OrderedJob, n int) erro
 	if err != nil {
 		return err
 	}
-	return world.claimsAre(session, 0, list, n)
+	list, _ := world.m.OrderOfQueue(queue, n) // only now, because the new worker can let a job hold a limit
+	return world.claimsAre(session, 0, list, n, world.backoffs())
 }
 
-// claimsAre compares a preview with the claims that follow.
-func (s *still) claimsAre(session uint64, lane uint32, list []fsm.OrderedJob, n int) error {
-	for i := 0; i < n; i++ {
+// backoffs describes the back-offs of all workers.
+func (s *still) backoffs() (text string) {
+	for _, w := range s.m.Workers(0, 100) {
+		text += fmt.Sprint(w.Backoffs)
+	}
+	return text
+}
+
+// claimsAre compares a preview with the claims that follow. It stops if a success makes another
+// worker back off, because the retries that waited for that worker then come to this one.
+func (s *still) claimsAre(session uint64, lane uint32, list []fsm.OrderedJob, n int, backoffs string) error {
+	for i := 0; i < n && s.backoffs() == backoffs; i++ {
 		if i < len(list) && list[i].Estimated {
 			return nil
 		}
