@@ -108,3 +108,18 @@ func TestAutoscalingQuery(t *testing.T) {
 		t.Errorf("promtool: %v\n%s", err, out)
 	}
 }
+
+func TestPrometheusConfiguration(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "promtool", "install Prometheus")
+	configurations := names(t, "(?s)```yaml\n(rule_files:.*?)```", "docs/monitoring.md")
+	if len(configurations) != 1 {
+		t.Fatalf("the guide has the configurations %q, want one", configurations)
+	}
+	// The syntax check does not need the key and the certificate.
+	cmd := exec.CommandContext(t.Context(), "promtool", "check", "config", "--syntax-only", "/dev/stdin")
+	cmd.Stdin = strings.NewReader(configurations[0])
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
