@@ -5,21 +5,19 @@ import (
 )
 
 // Apply runs one batch: the clocks; heartbeats, output, finishes and releases; due timers; then the other commands in order, the claim part of a
-// finish at its place (docs/architecture.md#the-log). It panics with *UnknownCommandError before it changes anything when it does not know a command,
-// and with a sentence when an invariant is broken.
-func (m *Machine) Apply(index uint64, b *logv1.Batch) Outcome {
+// finish at its place.
+func (m *machine) Apply(index uint64, b *logv1.Batch) Outcome {
 	m.checkKnown(index, b)
 	m.batch.handsOut = true
 	return m.apply(index, b)
 }
 
-// Follow is Apply without Outcome.Ready and Reoffer. Only the leader needs those, to wake waiting claims.
-func (m *Machine) Follow(index uint64, b *logv1.Batch) Outcome {
+func (m *machine) Follow(index uint64, b *logv1.Batch) Outcome {
 	m.checkKnown(index, b)
 	return m.apply(index, b)
 }
 
-func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
+func (m *machine) apply(index uint64, b *logv1.Batch) Outcome {
 	m.batch.out, m.batch.rules, m.batch.commands = Outcome{Index: index, Epoch: m.epoch}, b.GetRules(), b.GetCommands()
 	m.index = index
 	if before := m.rules; b.GetRules() > before {
@@ -85,7 +83,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 }
 
 // turnTo the command at a position of the batch.
-func (m *Machine) turnTo(place int, c *logv1.Command) {
+func (m *machine) turnTo(place int, c *logv1.Command) {
 	if m.batch.place = uint32(place); m.batch.rules >= 7 {
 		m.batch.by, m.batch.key = c.GetBy(), nil
 	}
@@ -95,7 +93,7 @@ func (m *Machine) turnTo(place int, c *logv1.Command) {
 func isEarly(c *logv1.Command) bool { return rowOf(c).phase == early }
 
 // run answers one command, from the stored answers if it was answered before. A claim part is left for the last phase.
-func (m *Machine) run(c *logv1.Command) claimPart {
+func (m *machine) run(c *logv1.Command) claimPart {
 	if m.batch.by != "" {
 		var refusal *logv1.Refusal
 		if m.batch.key, refusal = m.judge(m.batch.by, c); refusal != nil {
@@ -127,16 +125,16 @@ func (m *Machine) run(c *logv1.Command) claimPart {
 }
 
 // refused is the answer of a command that does not run. It is not stored.
-func (m *Machine) refused(why *logv1.Refusal) claimPart {
+func (m *machine) refused(why *logv1.Refusal) claimPart {
 	r := &reply{result: &logv1.Result{Refusal: why}}
 	m.stamp(r)
 	return claimPart{reply: r}
 }
 
-func (m *Machine) stamp(r *reply) { r.result.Index, r.result.Place = m.index, m.batch.place }
+func (m *machine) stamp(r *reply) { r.result.Index, r.result.Place = m.index, m.batch.place }
 
 // runClaimPart completes the answer of a finish. The answer may be stored already: it is this batch's own, so no snapshot has seen it.
-func (m *Machine) runClaimPart(c *logv1.Command, p claimPart) {
+func (m *machine) runClaimPart(c *logv1.Command, p claimPart) {
 	f := c.GetFinish()
 	if refusal := m.claim(f.GetSession(), f.GetNext().GetLane(), p.next); refusal != nil {
 		p.next.Refusal = refusal
@@ -150,7 +148,7 @@ func (m *Machine) runClaimPart(c *logv1.Command, p claimPart) {
 }
 
 // execute runs a command; the claim part of a finish is left over.
-func (m *Machine) execute(c *logv1.Command) claimPart {
+func (m *machine) execute(c *logv1.Command) claimPart {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Heartbeat:
 		r := &heartbeatReply{}
@@ -196,7 +194,7 @@ func (m *Machine) execute(c *logv1.Command) claimPart {
 }
 
 // executeRare runs a command of the kinds that are not part of every job's life.
-func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
+func (m *machine) executeRare(c *logv1.Command, res *logv1.Result) {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Release:
 		m.release(op.Release, res)

@@ -21,7 +21,7 @@ const (
 // keepError adds the error of the attempt that just failed to an edit, and drops the oldest errors
 // beyond the job's limit. It keeps nothing while the state is nearly full: a finish cannot be
 // refused, and a retry storm must not take the space of new jobs.
-func (m *Machine) keepError(rec *jobRec) {
+func (m *machine) keepError(rec *jobRec) {
 	if m.rules < 8 || m.shortOfBytes() {
 		return
 	}
@@ -99,9 +99,7 @@ func attemptOutcome(kind logv1.StepKind) string {
 	return "lost"
 }
 
-// Attempts lists the attempts of a job whose steps are still kept, oldest first. It returns nil
-// for an unknown job.
-func (m *Machine) Attempts(id JobID) (list []Attempt) {
+func (m *machine) Attempts(id JobID) (list []Attempt) {
 	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return nil

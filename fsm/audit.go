@@ -16,7 +16,7 @@ func auditLess(a, b *logv1.AuditRecord) bool {
 }
 
 // byOperator: a caller with a name and without limits sent the command. What clients do too is recorded only of them.
-func (m *Machine) byOperator() bool { return m.batch.by != "" && m.batch.key == nil }
+func (m *machine) byOperator() bool { return m.batch.by != "" && m.batch.key == nil }
 
 // settingsOf lists the fields that are set, in their order, as names and values. Both belong to Rules.
 func settingsOf(msg protoreflect.Message, prefix string) (list []string) {
@@ -41,7 +41,7 @@ func settingsOf(msg protoreflect.Message, prefix string) (list []string) {
 }
 
 // record puts what an operator did into the audit record: names and settings, never payloads or secrets. about are names and values.
-func (m *Machine) record(action string, about ...string) {
+func (m *machine) record(action string, about ...string) {
 	if m.batch.rules < 7 {
 		return
 	}
@@ -52,7 +52,7 @@ func (m *Machine) record(action string, about ...string) {
 	m.addAudit(a)
 }
 
-func (m *Machine) addAudit(a *logv1.AuditRecord) {
+func (m *machine) addAudit(a *logv1.AuditRecord) {
 	a.Index, a.Place, a.AtMs, a.By = m.index, m.batch.place, m.wall, m.batch.by
 	if former, same := m.audit.Set(a); same { // of another epoch
 		m.bytes -= auditBytes(former)
@@ -65,21 +65,21 @@ func (m *Machine) addAudit(a *logv1.AuditRecord) {
 }
 
 // recordSchedule records what an operator did to a schedule, if it changed anything.
-func (m *Machine) recordSchedule(action, name string, res *logv1.Result) {
+func (m *machine) recordSchedule(action, name string, res *logv1.Result) {
 	if m.byOperator() && res.Refusal == nil && res.GetSchedule().GetChange() != logv1.ScheduleChange_SCHEDULE_CHANGE_UNCHANGED {
 		m.record(action, "schedule", name)
 	}
 }
 
 // recordRun records that an operator ran a schedule by hand.
-func (m *Machine) recordRun(action, name string, res *logv1.Result) {
+func (m *machine) recordRun(action, name string, res *logv1.Result) {
 	if m.batch.rules >= formatBounds {
 		m.recordSchedule(action, name, res)
 	}
 }
 
 // recordDeregister records that an operator removed a worker that another caller registered.
-func (m *Machine) recordDeregister(s *session) {
+func (m *machine) recordDeregister(s *session) {
 	if m.batch.rules >= formatBounds && s.worker && m.byOperator() && s.by != m.batch.by {
 		m.record("deregister", "worker", s.name)
 	}
@@ -94,7 +94,7 @@ func auditBytes(a *logv1.AuditRecord) int64 {
 }
 
 // noteAct records what an operator did without a command.
-func (m *Machine) noteAct(n *logv1.Note, res *logv1.Result) {
+func (m *machine) noteAct(n *logv1.Note, res *logv1.Result) {
 	if res.Refusal = checkText("action", n.GetAction(), 1, mostName); res.Refusal != nil {
 		return
 	}
@@ -110,9 +110,7 @@ func (m *Machine) noteAct(n *logv1.Note, res *logv1.Result) {
 	m.addAudit(&logv1.AuditRecord{Action: n.GetAction(), About: n.GetAbout()})
 }
 
-// Audit visits what operators and admins did before a place in the log (0, 0: all), the newest first, until visit returns false. The messages must
-// not be changed.
-func (m *Machine) Audit(beforeIndex uint64, beforePlace uint32, visit func(*logv1.AuditRecord) bool) {
+func (m *machine) Audit(beforeIndex uint64, beforePlace uint32, visit func(*logv1.AuditRecord) bool) {
 	before := &logv1.AuditRecord{Index: beforeIndex, Place: beforePlace}
 	if beforeIndex == 0 {
 		before.Index = ^uint64(0)

@@ -101,7 +101,7 @@ func (live *sessionLive) trackOf(j *logv1.Job) *track {
 }
 
 // trackSuccess notes that the claim of a job ended well.
-func (m *Machine) trackSuccess(session uint64, j *logv1.Job) {
+func (m *machine) trackSuccess(session uint64, j *logv1.Job) {
 	if m.rules < 8 {
 		return
 	}
@@ -112,7 +112,7 @@ func (m *Machine) trackSuccess(session uint64, j *logv1.Job) {
 }
 
 // trackFailure notes that the claim of a job failed or was lost.
-func (m *Machine) trackFailure(session uint64, j *logv1.Job) {
+func (m *machine) trackFailure(session uint64, j *logv1.Job) {
 	live := m.live[session]
 	if m.rules < 8 || live == nil {
 		return
@@ -134,7 +134,7 @@ func (m *Machine) trackFailure(session uint64, j *logv1.Job) {
 }
 
 // pause begins, extends or ends the back-off of a track after a job failed.
-func (m *Machine) pause(t *track, j *logv1.Job) {
+func (m *machine) pause(t *track, j *logv1.Job) {
 	user, all, some := suspects(t.Users)
 	if !some || !all && user != j.User {
 		return
@@ -163,7 +163,7 @@ func (m *Machine) pause(t *track, j *logv1.Job) {
 
 // setTrack replaces a track (nil: none). A new one that exceeds a bound replaces the worker's least
 // recently changed track, sparing back-offs if it can.
-func (m *Machine) setTrack(live *sessionLive, old, t *track) {
+func (m *machine) setTrack(live *sessionLive, old, t *track) {
 	if old == nil && (len(live.tracks) >= maxOwnTracks || m.tracks.Len() >= maxTracks) {
 		if len(live.tracks) == 0 {
 			return
@@ -184,7 +184,7 @@ func (m *Machine) setTrack(live *sessionLive, old, t *track) {
 	m.batch.review = true
 }
 
-func (m *Machine) enlistTrack(live *sessionLive, t *track) {
+func (m *machine) enlistTrack(live *sessionLive, t *track) {
 	at, _ := slices.BinarySearchFunc(live.tracks, t, compareTracks)
 	live.tracks = slices.Insert(live.tracks, at, t)
 	if live.suspect = slices.ContainsFunc(live.tracks, func(t *track) bool { return t.PauseMs > 0 }); live.suspect {
@@ -194,7 +194,7 @@ func (m *Machine) enlistTrack(live *sessionLive, t *track) {
 	}
 }
 
-func (m *Machine) dropTracks(session uint64) {
+func (m *machine) dropTracks(session uint64) {
 	for _, t := range m.live[session].tracks {
 		m.tracks.Delete(t)
 	}
@@ -203,7 +203,7 @@ func (m *Machine) dropTracks(session uint64) {
 
 // reviewSuspects has the leader look at the lanes of backed-off workers again: a probe may be due, a
 // witness may be gone, or a job that they can take may have moved up.
-func (m *Machine) reviewSuspects(leaseBefore int64) {
+func (m *machine) reviewSuspects(leaseBefore int64) {
 	if m.suspects.Len() > 0 && (m.batch.review || leaseBefore/reviewMillis != m.lease/reviewMillis) {
 		m.suspects.Scan(func(id uint64) bool { m.reoffer(id); return true })
 	}
@@ -239,7 +239,7 @@ type backoff struct {
 }
 
 // backoffsOf returns the back-offs of a worker with these tracks and live claims. It reads only facts.
-func (m *Machine) backoffsOf(tracks []*track, fences []uint64) (list []backoff) {
+func (m *machine) backoffsOf(tracks []*track, fences []uint64) (list []backoff) {
 	for _, t := range tracks {
 		first := m.workerBackoff(t.Queue)
 		if t.PauseMs == 0 || first == 0 || m.isProbeLate(t, expiryFactor*first) {
@@ -273,12 +273,12 @@ func (b *backoff) covers(queue, user string, uses *scheduler.Shape) bool {
 }
 
 // hasSpareAttempt reports whether a job would be retried if its next attempt failed.
-func (m *Machine) hasSpareAttempt(j *logv1.Job) bool {
+func (m *machine) hasSpareAttempt(j *logv1.Job) bool {
 	return j.Charged+1 < m.limitsOf(j).maxAttempts()
 }
 
 // backoffFrom returns the back-off that keeps a job from the worker, or nil.
-func (m *Machine) backoffFrom(list []backoff, j *logv1.Job) *backoff {
+func (m *machine) backoffFrom(list []backoff, j *logv1.Job) *backoff {
 	for i := range list {
 		b, uses := &list[i], usesOf(j)
 		if b.Kind == j.Kind && b.covers(j.Queue, j.User, &uses) && (!b.probing || !b.anyProbe && !m.hasSpareAttempt(j)) {
@@ -289,7 +289,7 @@ func (m *Machine) backoffFrom(list []backoff, j *logv1.Job) *backoff {
 }
 
 // filterOf is backoffFrom for the board; nil: nothing is skipped.
-func (m *Machine) filterOf(list []backoff) *scheduler.Filter {
+func (m *machine) filterOf(list []backoff) *scheduler.Filter {
 	if len(list) == 0 {
 		return nil
 	}
@@ -331,7 +331,7 @@ type BackoffView struct {
 	ProbeMs int64
 }
 
-func (m *Machine) backoffViews(live *sessionLive) (list []BackoffView) {
+func (m *machine) backoffViews(live *sessionLive) (list []BackoffView) {
 	for _, b := range m.backoffsOf(live.tracks, live.fences) {
 		list = append(list, BackoffView{Queue: b.Queue, Kind: b.Kind, User: b.user, AllUsers: b.all, Failures: b.Failures,
 			ProbeMs: m.probeTime(b.track)})
@@ -341,8 +341,7 @@ func (m *Machine) backoffViews(live *sessionLive) (list []BackoffView) {
 
 func (f *facts) probeTime(t *track) int64 { return later(f.wall, max(t.ProbeMs-f.lease, 0)) }
 
-// BackedOff lists the workers that are backed off, by session.
-func (m *Machine) BackedOff() (list []WorkerView) {
+func (m *machine) BackedOff() (list []WorkerView) {
 	m.suspects.Scan(func(id uint64) bool {
 		if v := m.Workers(SessionID(id-1), 1)[0]; len(v.Backoffs) > 0 {
 			list = append(list, v)

@@ -10,7 +10,7 @@ import (
 
 // bind says what a new worker of a key gets: what it asks for, and of that only jobs of the key's queues, users and kinds. A worker that could never
 // get a job is refused, and so is one more scope than the board keeps: a worker that is bound never gets more.
-func (m *Machine) bind(k *logv1.ApiKey, r *logv1.Register) (user string, scope *scheduler.Scope, refusal *logv1.Refusal) {
+func (m *machine) bind(k *logv1.ApiKey, r *logv1.Register) (user string, scope *scheduler.Scope, refusal *logv1.Refusal) {
 	user, users, refusal := bindUser(k, r.GetUser())
 	if refusal != nil {
 		return "", nil, refusal
@@ -85,7 +85,7 @@ func mayTakeName(k *logv1.ApiKey, old *session) *logv1.Refusal {
 }
 
 // roomForSlots: all live workers of a key have at most so many slots together. old is the worker that the new one replaces, or nil.
-func (m *Machine) roomForSlots(k *logv1.ApiKey, lanes []*logv1.Lane, old *session) *logv1.Refusal {
+func (m *machine) roomForSlots(k *logv1.ApiKey, lanes []*logv1.Lane, old *session) *logv1.Refusal {
 	if k.GetMaxSlots() == 0 {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (m *Machine) roomForSlots(k *logv1.ApiKey, lanes []*logv1.Lane, old *sessio
 
 // addExpiry tells a refused worker when the first session of its key expires, or the first of its workers. That is most often the
 // worker's own previous process, so it can wait.
-func (m *Machine) addExpiry(refusal *logv1.Refusal, k *logv1.ApiKey, workers bool) {
+func (m *machine) addExpiry(refusal *logv1.Refusal, k *logv1.ApiKey, workers bool) {
 	if m.rules < 8 {
 		return
 	}

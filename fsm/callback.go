@@ -29,13 +29,13 @@ func (f *facts) needsCopy(callback *logv1.Job, s *status) bool {
 }
 
 // mayRenew reports whether a visit that copies the callbacks of a retry has not finished yet.
-func (m *Machine) mayRenew(origin uint64) bool {
+func (m *machine) mayRenew(origin uint64) bool {
 	v, _ := m.queuedVisit(origin, announces)
 	return v.renews || m.isQueued(origin, visitsDependents)
 }
 
 // tellCallback is what a visit does for a callback after telling it the status.
-func (m *Machine) tellCallback(v *visit, origin uint64) {
+func (m *machine) tellCallback(v *visit, origin uint64) {
 	rec, _ := m.current(origin)
 	stored := m.jobs.Has(v.job)
 	if v.renews && stored && m.needsCopy(rec.Job, &v.status) {
@@ -49,7 +49,7 @@ func (m *Machine) tellCallback(v *visit, origin uint64) {
 	}
 }
 
-func (m *Machine) renewCallback(old *jobRec, s status) *logv1.Refusal {
+func (m *machine) renewCallback(old *jobRec, s status) *logv1.Refusal {
 	rec, refusal := m.draftRetry(old, nil, func(j *logv1.Job) {
 		j.Prerequisites, j.Lineage = &logv1.Prerequisites{}, &logv1.Lineage{Renewable: s.outcome != succeeded}
 		countOutcome(j.Prerequisites, s.outcome)

@@ -10,7 +10,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-func (m *Machine) cancel(id uint64, res *logv1.Result) {
+func (m *machine) cancel(id uint64, res *logv1.Result) {
 	did, state, refusal := m.cancelJob(id)
 	if res.Refusal = refusal; refusal == nil {
 		res.Value = &logv1.Result_Cancel{Cancel: &logv1.CancelResult{Cancelled: did, State: state}}
@@ -19,7 +19,7 @@ func (m *Machine) cancel(id uint64, res *logv1.Result) {
 
 // cancelJob ends a waiting job for good. A running one is cancelled at once too, but its claim lives on, and holds its slot, until the
 // worker lets go or the lease or run limit ends. Of two racing cancels exactly one says that it did it.
-func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *logv1.Refusal) {
+func (m *machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *logv1.Refusal) {
 	old, ok := m.currentOrSelf(id)
 	if !ok {
 		return false, none, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
@@ -29,7 +29,7 @@ func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *lo
 }
 
 // cancelRecord also cancels a job's members and children, even if the job has finished already.
-func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state logv1.State) {
+func (m *machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state logv1.State) {
 	withBatch := why == logv1.StepKind_STEP_KIND_BATCH_CANCELLED
 	if j := old.Job; isFinal(j.State) {
 		switch {
@@ -73,7 +73,7 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 	return true, cancelled
 }
 
-func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
+func (m *machine) retry(r *logv1.Retry, res *logv1.Result) {
 	if r.GetRepair() {
 		m.repair(r, res)
 		return
@@ -98,7 +98,7 @@ type retryRequest struct {
 
 // retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It is deduplicated if a retry in
 // the job's place is unfinished or has succeeded.
-func (m *Machine) retryJob(id uint64, r retryRequest) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
+func (m *machine) retryJob(id uint64, r retryRequest) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
 	old, refusal := m.retried(id)
 	if refusal != nil {
 		return 0, false, refusal
@@ -137,7 +137,7 @@ func alreadyRetried(j *logv1.Job) *logv1.Refusal {
 
 // draftRetry admits a copy of a job, which the caller must pass to addJob. relink sets the copy's dependencies. The copy keeps its coordinator,
 // where it is due now, and is of no schedule. With a payload, the sender must be allowed to enqueue such a job.
-func (m *Machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*logv1.Job)) (rec *jobRec, refusal *logv1.Refusal) {
+func (m *machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*logv1.Job)) (rec *jobRec, refusal *logv1.Refusal) {
 	rec = jobstore.NewRecord()
 	j := rec.Job
 	var key *logv1.ApiKey // that must be allowed to name the job's limits
@@ -177,7 +177,7 @@ func (m *Machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*l
 }
 
 // checkNewPayload checks a retry with another payload as admit checks a new job.
-func (m *Machine) checkNewPayload(j *logv1.Job, payload *logv1.Payload) *logv1.Refusal {
+func (m *machine) checkNewPayload(j *logv1.Job, payload *logv1.Payload) *logv1.Refusal {
 	n := &logv1.NewJob{Kind: j.Kind, Queue: j.Queue, User: j.User, Coordinator: j.Coordinator, Payload: payload.GetData()}
 	if refusal := m.checkNewJob(n); refusal != nil || m.batch.key == nil {
 		return refusal
@@ -186,7 +186,7 @@ func (m *Machine) checkNewPayload(j *logv1.Job, payload *logv1.Payload) *logv1.R
 }
 
 // many runs one after another; each job has its own outcome. about is added to the audit record.
-func (m *Machine) many(action string, jobs []uint64, res *logv1.Result, one func(id uint64, out *logv1.ManyOutcome), about ...string) {
+func (m *machine) many(action string, jobs []uint64, res *logv1.Result, one func(id uint64, out *logv1.ManyOutcome), about ...string) {
 	if res.Refusal = checkJobCount(jobs); res.Refusal != nil {
 		return
 	}
@@ -205,7 +205,7 @@ func checkJobCount(jobs []uint64) *logv1.Refusal {
 	return nil
 }
 
-func (m *Machine) endMany(action string, out *logv1.ManyResult, res *logv1.Result, about ...string) {
+func (m *machine) endMany(action string, out *logv1.ManyResult, res *logv1.Result, about ...string) {
 	if m.byOperator() {
 		m.record(action, append([]string{"jobs", strconv.Itoa(len(out.Outcomes)), "first", number(out.Outcomes[0].Job)}, about...)...)
 	}
@@ -213,14 +213,14 @@ func (m *Machine) endMany(action string, out *logv1.ManyResult, res *logv1.Resul
 }
 
 // mayChange judges one of many jobs by the key that sent the command.
-func (m *Machine) mayChange(id uint64) *logv1.Refusal {
+func (m *machine) mayChange(id uint64) *logv1.Refusal {
 	if m.batch.key == nil {
 		return nil
 	}
 	return m.ownsJob(m.batch.key, id)
 }
 
-func (m *Machine) cancelOfMany(id uint64, out *logv1.ManyOutcome) {
+func (m *machine) cancelOfMany(id uint64, out *logv1.ManyOutcome) {
 	if out.Refusal = m.mayChange(id); out.Refusal == nil {
 		out.Changed, out.State, out.Refusal = m.cancelJob(id)
 	}

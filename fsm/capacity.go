@@ -10,14 +10,11 @@ import (
 // snapshotJobOverhead is about what a job takes in a snapshot beside its own bytes.
 const snapshotJobOverhead = 128
 
-// SnapshotBytes estimates the size of a snapshot of the state, erring on the high side.
-func (m *Machine) SnapshotBytes() int64 {
+func (m *machine) SnapshotBytes() int64 {
 	return m.bytes - int64(m.jobs.Len())*(jobstore.JobOverhead-snapshotJobOverhead)
 }
 
-// IsRepeat reports whether the state already holds the outcome of a command, so that applying it
-// adds no job: its session has a result for its number, or all its jobs have known idempotency keys.
-func (m *Machine) IsRepeat(c *logv1.Command) bool {
+func (m *machine) IsRepeat(c *logv1.Command) bool {
 	if r := c.GetRepeat(); r != nil && m.Answered(SessionID(r.GetSession()), r.GetNumber()) {
 		return true
 	}

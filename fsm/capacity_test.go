@@ -9,7 +9,7 @@ import (
 // TestSnapshotBytes: the estimate is never too low, and too high by a bounded amount for each job.
 func TestSnapshotBytes(t *testing.T) {
 	for _, payload := range []int{0, 100, 10_000} {
-		m, enqueue := New(), &logv1.Enqueue{}
+		m, enqueue := newMachine(nil), &logv1.Enqueue{}
 		for range MaxJobsAtOnce {
 			enqueue.Jobs = append(enqueue.Jobs, &logv1.NewJob{Kind: "k", User: "ana", Payload: make([]byte, payload)})
 		}

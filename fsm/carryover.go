@@ -32,7 +32,7 @@ func jobIDFloor(nowMillis int64) uint64 {
 
 // carryOver gives a reopened state what must survive a restore or a recovery. It changes only
 // facts: the caller rebuilds what is derived.
-func (m *Machine) carryOver(o Reopening) error {
+func (m *machine) carryOver(o Reopening) error {
 	lastJob := m.lastJob
 	if lastJob > maxJobID {
 		return fmt.Errorf("its last job ID is %d, and IDs must stay below 2^53", lastJob)
@@ -42,7 +42,7 @@ func (m *Machine) carryOver(o Reopening) error {
 	} else if o.NowMs != 0 {
 		lastJob += jobIDGap
 	}
-	if old := o.Replaces; old != nil {
+	if old := replacedBy(o); old != nil {
 		lastJob = max(lastJob, old.lastJob)
 		m.succeed(old)
 	}
@@ -64,7 +64,7 @@ func (m *Machine) carryOver(o Reopening) error {
 }
 
 // succeed raises the rules, the index and the schedule counters above those of the replaced state.
-func (m *Machine) succeed(old *Snapshot) {
+func (m *machine) succeed(old *snapshot) {
 	m.rules = max(m.rules, old.rules)
 	// Readers ignore a state with a lower index than they have seen, as that of a lagging node.
 	m.index = max(m.index, old.index) + 1
@@ -95,23 +95,24 @@ func (m *Machine) succeed(old *Snapshot) {
 }
 
 // carryKeys applies KeepKeys and Auth, and decides certificates_need_key.
-func (m *Machine) carryKeys(o Reopening) error {
+func (m *machine) carryKeys(o Reopening) error {
 	m.settings = proto.CloneOf(m.settings)
+	old := replacedBy(o)
 	if o.KeepKeys {
-		if o.Replaces == nil {
+		if old == nil {
 			return errors.New("there is no current state whose API keys could be kept")
 		}
 		for _, k := range m.apiKeys.Values() { // the backup's schedules and jobs stay
-			if m.rules >= formatBounds && !has(o.Replaces.apiKeys, k.GetName()) {
+			if m.rules >= formatBounds && !has(old.apiKeys, k.GetName()) {
 				m.keepQuota(k)
 			}
 		}
-		m.apiKeys, m.audit = o.Replaces.apiKeys.Copy(), o.Replaces.audit.Copy()
-		m.settings.Auth = o.Replaces.settings.Auth
+		m.apiKeys, m.audit = old.apiKeys.Copy(), old.audit.Copy()
+		m.settings.Auth = old.settings.Auth
 	}
 	// No restore turns it off, because the CLI of an older release would not show that in its prompt.
-	if o.KeepKeys || o.Replaces != nil && o.Replaces.settings.GetCertificatesNeedKey() {
-		m.settings.CertificatesNeedKey = o.Replaces.settings.CertificatesNeedKey
+	if o.KeepKeys || old != nil && old.settings.GetCertificatesNeedKey() {
+		m.settings.CertificatesNeedKey = old.settings.CertificatesNeedKey
 	}
 	if o.Auth != logv1.Auth_AUTH_UNSPECIFIED {
 		if m.rules < 7 || checkAuth(o.Auth) != nil {
@@ -124,7 +125,7 @@ func (m *Machine) carryKeys(o Reopening) error {
 
 // noteReopening appends the audit record of a restore or a recovery. No command has its position:
 // it follows the last record, at an index that the log has passed.
-func (m *Machine) noteReopening(o Reopening) {
+func (m *machine) noteReopening(o Reopening) {
 	a := &logv1.AuditRecord{Index: m.index, AtMs: o.NowMs, By: o.By, Action: o.Note.GetAction(), About: o.Note.GetAbout()}
 	if last, ok := m.audit.Max(); ok && !auditLess(last, a) {
 		a.Index, a.Place = last.Index, last.Place+1
@@ -133,4 +134,12 @@ func (m *Machine) noteReopening(o Reopening) {
 	if m.audit.Len() > MaxAudit {
 		m.audit.PopMin()
 	}
+}
+
+// replacedBy returns the implementation of o.Replaces, or nil.
+func replacedBy(o Reopening) *snapshot {
+	if o.Replaces == nil {
+		return nil
+	}
+	return o.Replaces.impl.(*snapshot)
 }

@@ -107,7 +107,7 @@ func checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
 }
 
 // resumingClaim finds a live claim of a session, which has thereby shown that it can resume jobs.
-func (m *Machine) resumingClaim(session, fence uint64) (claim, *jobRec, *logv1.Refusal) {
+func (m *machine) resumingClaim(session, fence uint64) (claim, *jobRec, *logv1.Refusal) {
 	s, refusal := m.touch(session)
 	if refusal != nil {
 		return claim{}, nil, refusal
@@ -121,7 +121,7 @@ func (m *Machine) resumingClaim(session, fence uint64) (claim, *jobRec, *logv1.R
 }
 
 // markResumable lets a live worker get jobs that have checkpoints.
-func (m *Machine) markResumable(s *session) {
+func (m *machine) markResumable(s *session) {
 	if s.resumable || !s.worker {
 		return
 	}
@@ -143,7 +143,7 @@ func DropResumable(c *logv1.Command) {
 	}
 }
 
-func (m *Machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
+func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 	if res.Refusal = checkSave(s); res.Refusal != nil {
 		return
 	}
@@ -168,7 +168,7 @@ func (m *Machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 }
 
 // saveFor stores all checkpoints of a command for a current job, or none. saver is the job of the claim.
-func (m *Machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoints) *logv1.Refusal {
+func (m *machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoints) *logv1.Refusal {
 	var list []*checkpoint
 	var added uint32
 	var grown int64
@@ -210,7 +210,7 @@ func checkpointLimit(j *logv1.Job, limit string, value, most int64) *logv1.Refus
 
 // roomForCheckpoints checks more checkpoints against every limit. Quotas and the reserve count only
 // other checkpoints against them, so that a backlog cannot block the jobs that would drain it.
-func (m *Machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
+func (m *machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
 	if refusal := withinCheckpointLimits(j, added, grown); refusal != nil || grown <= 0 {
 		return refusal
 	}
@@ -232,7 +232,7 @@ func (m *Machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *l
 }
 
 // storeCheckpoints completes and stores checkpoints for the edit of a current job that has not settled.
-func (m *Machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
+func (m *machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
 	r := editResume(j)
 	r.Resumes = true
 	var grown int64
@@ -251,7 +251,7 @@ func (m *Machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
 }
 
 // dropCheckpoints deletes the checkpoints that a job counts, or starts to.
-func (m *Machine) dropCheckpoints(j *logv1.Job) (work int) {
+func (m *machine) dropCheckpoints(j *logv1.Job) (work int) {
 	switch n := int(j.Resume.GetCheckpoints()); {
 	case n > maxInlineDrops:
 		m.pushVisit(visit{kind: dropsCheckpoints, status: status{origin: ownerOf(j)}})
@@ -262,7 +262,7 @@ func (m *Machine) dropCheckpoints(j *logv1.Job) (work int) {
 }
 
 // deleteCheckpoints deletes up to most checkpoints of an owner, and reports whether none is left.
-func (m *Machine) deleteCheckpoints(owner uint64, most int) (deleted int, done bool) {
+func (m *machine) deleteCheckpoints(owner uint64, most int) (deleted int, done bool) {
 	for from := (&checkpoint{Owner: owner}); ; deleted++ {
 		var first *checkpoint
 		m.checkpoints.Ascend(from, func(c *checkpoint) bool {
@@ -278,7 +278,7 @@ func (m *Machine) deleteCheckpoints(owner uint64, most int) (deleted int, done b
 }
 
 // endResume is for the edit of a job that becomes final. An unsuccessful job keeps its checkpoints.
-func (m *Machine) endResume(j *logv1.Job) {
+func (m *machine) endResume(j *logv1.Job) {
 	r := editResume(j)
 	if r.Suspension = nil; j.State == succeeded {
 		m.dropCheckpoints(j)
@@ -303,7 +303,7 @@ func inheritedResume(was *logv1.Job, id uint64, fresh bool) *logv1.Resume {
 }
 
 // putReplaced stores the edit of a job that a retry has replaced. It no longer counts its checkpoints.
-func (m *Machine) putReplaced(old, rec *jobRec) {
+func (m *machine) putReplaced(old, rec *jobRec) {
 	j, bytes := rec.Job, old.Job.Resume.GetBytes()
 	if j.Resume != nil {
 		r := editResume(j)

@@ -53,7 +53,7 @@ func isLeftToRetry(child, parent *logv1.Job) bool {
 	return isUnsuccessful(child.State) && child.Id < parent.Id && child.FinishedMs <= parent.EnqueuedMs
 }
 
-func (m *Machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
+func (m *machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 	if n := len(e.GetChildren()); n < 1 || n > MaxJobsAtOnce {
 		res.Refusal = invalid("children", strconv.Itoa(n), "1..1000")
 		return
@@ -80,7 +80,7 @@ func (m *Machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 }
 
 // enqueueChild returns the origin of the child with a name, which it creates unless there is one.
-func (m *Machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *logv1.Refusal) {
+func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *logv1.Refusal) {
 	parent, kind := old.Job, child.GetJob().GetKind()
 	if refusal := checkCheckpoint(child.GetName(), nil); refusal != nil {
 		return 0, refusal
@@ -123,7 +123,7 @@ func editChildren(j *logv1.Job) *logv1.Prerequisites {
 }
 
 // checkChild refuses what would let a child be another job, or wait for one outside of its parent.
-func (m *Machine) checkChild(parent *logv1.Job, n *logv1.NewJob) *logv1.Refusal {
+func (m *machine) checkChild(parent *logv1.Job, n *logv1.NewJob) *logv1.Refusal {
 	l := n.GetLimits()
 	switch {
 	case n == nil:
@@ -149,7 +149,7 @@ func (m *Machine) checkChild(parent *logv1.Job, n *logv1.NewJob) *logv1.Refusal 
 
 // retryChild retries a child that a manual retry of its parent has enqueued again. So a child that the
 // handler no longer asks for does not run again, and neither does one that needs such a sibling.
-func (m *Machine) retryChild(parent *logv1.Job, origin uint64) *logv1.Refusal {
+func (m *machine) retryChild(parent *logv1.Job, origin uint64) *logv1.Refusal {
 	old, ok := m.current(origin)
 	if !ok || !isLeftToRetry(old.Job, parent) {
 		return nil
@@ -170,7 +170,7 @@ func (m *Machine) retryChild(parent *logv1.Job, origin uint64) *logv1.Refusal {
 }
 
 // tellParent makes the parent of a place count its outcome. It does nothing unless that is an attached child.
-func (m *Machine) tellParent(origin uint64, outcome logv1.State) {
+func (m *machine) tellParent(origin uint64, outcome logv1.State) {
 	was, isAttached := m.attached[origin]
 	if !isAttached || was.outcome == outcome {
 		return
@@ -205,14 +205,14 @@ func (m *Machine) tellParent(origin uint64, outcome logv1.State) {
 }
 
 // releaseChildren starts to detach the children of a job that will never read them again.
-func (m *Machine) releaseChildren(j *logv1.Job) {
+func (m *machine) releaseChildren(j *logv1.Job) {
 	if j.State == succeeded && j.Resume.GetChildren() != nil && !hasUnfinishedChildren(j) {
 		m.reviewChildren(originOf(j), 0)
 	}
 }
 
 // cancelChildren starts to cancel the children of a current job that is final.
-func (m *Machine) cancelChildren(j *logv1.Job) {
+func (m *machine) cancelChildren(j *logv1.Job) {
 	if hasUnfinishedChildren(j) {
 		m.reviewChildren(originOf(j), j.Id)
 	}
@@ -220,7 +220,7 @@ func (m *Machine) cancelChildren(j *logv1.Job) {
 
 // reviewChildren queues the visit that cancels and detaches children. cancelled is the parent's job
 // that was cancelled, or 0.
-func (m *Machine) reviewChildren(origin, cancelled uint64) {
+func (m *machine) reviewChildren(origin, cancelled uint64) {
 	if _, any := nextEdge(m.childIndex, origin, 0); !any {
 		return
 	}
@@ -232,7 +232,7 @@ func (m *Machine) reviewChildren(origin, cancelled uint64) {
 }
 
 // reviewChild is the visit of one child. A retry of the parent stops its cancellation.
-func (m *Machine) reviewChild(v *visit, origin uint64) {
+func (m *machine) reviewChild(v *visit, origin uint64) {
 	if _, isAttached := m.attached[origin]; !isAttached {
 		return
 	}
@@ -258,7 +258,7 @@ func (m *Machine) reviewChild(v *visit, origin uint64) {
 
 // failedByChild notes the cause of a permanent failure in an edit. It reports false if that child has
 // been retried since the worker read it, so that the job should wait for it instead.
-func (m *Machine) failedByChild(j *logv1.Job, cause uint64) bool {
+func (m *machine) failedByChild(j *logv1.Job, cause uint64) bool {
 	child, isChild := m.childOf(j, cause)
 	switch {
 	case !isChild:
@@ -274,7 +274,7 @@ func (m *Machine) failedByChild(j *logv1.Job, cause uint64) bool {
 func isFailedByChild(j *logv1.Job) bool { return j.State == failed && j.Resume.GetFailedChild() != 0 }
 
 // repairParent continues a repair from a child that it has retried.
-func (m *Machine) repairParent(w walk, child *logv1.Job) {
+func (m *machine) repairParent(w walk, child *logv1.Job) {
 	parent, ok := m.parentOf(child)
 	switch {
 	case !ok:
@@ -289,7 +289,7 @@ func (m *Machine) repairParent(w walk, child *logv1.Job) {
 }
 
 // unlinkResume is the part of unlink for a current job that was deleted. It returns its work.
-func (m *Machine) unlinkResume(j *logv1.Job) (work int) {
+func (m *machine) unlinkResume(j *logv1.Job) (work int) {
 	origin := originOf(j)
 	if parent := j.Resume.Parent; parent != 0 {
 		m.tellParent(origin, j.State)

@@ -18,7 +18,7 @@ type claim struct {
 }
 
 // lane checks everything but the board: who asks, whether it may, whether the lane has a free slot. It changes nothing.
-func (m *Machine) lane(s *session, lane uint32) (logv1.Empty, *logv1.Refusal) {
+func (m *machine) lane(s *session, lane uint32) (logv1.Empty, *logv1.Refusal) {
 	switch {
 	case !s.worker:
 		return 0, refuse(logv1.Reason_REASON_NOT_A_WORKER)
@@ -33,7 +33,7 @@ func (m *Machine) lane(s *session, lane uint32) (logv1.Empty, *logv1.Refusal) {
 }
 
 // claim hands out at most one job, and fills in the answer unless it refuses.
-func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.Refusal {
+func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.Refusal {
 	live, refusal := m.hear(id)
 	if refusal != nil {
 		return refusal
@@ -69,7 +69,7 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 }
 
 // next returns the job that a lane with a free slot gets now. It changes nothing.
-func (m *Machine) next(s *session, live *sessionLive, lane uint32) (choice, bool) {
+func (m *machine) next(s *session, live *sessionLive, lane uint32) (choice, bool) {
 	o := m.offerWith(s, live, &live.workerUse, lane)
 	if h := m.holdOf(s, live); h != nil {
 		if m.startsHeld(h, &o, lane) {
@@ -83,7 +83,7 @@ func (m *Machine) next(s *session, live *sessionLive, lane uint32) (choice, bool
 }
 
 // offerWith is what a lane could take if the worker had this use and no hold.
-func (m *Machine) offerWith(s *session, live *sessionLive, use *workerUse, lane uint32) scheduler.Offer {
+func (m *machine) offerWith(s *session, live *sessionLive, use *workerUse, lane uint32) scheduler.Offer {
 	o := scheduler.Offer{Chain: s.lanes[lane].GetChain(), User: s.user, OnlyUser: s.user != "", Excluded: m.excludedFrom(s), Scope: s.scope}
 	s.measure(&o, use, lane)
 	if live.suspect {
@@ -92,7 +92,7 @@ func (m *Machine) offerWith(s *session, live *sessionLive, use *workerUse, lane 
 	return o
 }
 
-func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice, out *logv1.ClaimResult) {
+func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice, out *logv1.ClaimResult) {
 	old, ok := m.jobs.Look(uint64(pick.Job.ID), m.looked.Room())
 	if !ok {
 		panic("broken invariant: the board holds a job that is not waiting")
@@ -161,7 +161,7 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 }
 
 // enlistClaim builds the derived parts of a live claim: slot, memory, limits, timer, coordinator.
-func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
+func (m *machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 	m.leaseEnds.Set(stamp{c.end(), fence})
 	if live := m.live[c.session]; live != nil {
 		live.fences = append(live.fences, fence)
@@ -177,7 +177,7 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 }
 
 // drop ends a claim: slot, memory, limits and coordinator are free. The caller decides about the job.
-func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
+func (m *machine) drop(fence uint64, c claim, j *logv1.Job) {
 	m.claims.Delete(fence)
 	m.leaseEnds.Delete(stamp{c.end(), fence})
 	if live := m.live[c.session]; live != nil {
@@ -207,7 +207,7 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 }
 
 // held finds a live claim of this session.
-func (m *Machine) held(session, fence uint64) (claim, *jobRec, bool) {
+func (m *machine) held(session, fence uint64) (claim, *jobRec, bool) {
 	c, ok := m.claims.Get(fence)
 	if !ok || c.session != session {
 		return claim{}, nil, false
@@ -215,7 +215,7 @@ func (m *Machine) held(session, fence uint64) (claim, *jobRec, bool) {
 	return c, m.claimed(c), true
 }
 
-func (m *Machine) claimed(c claim) *jobRec {
+func (m *machine) claimed(c claim) *jobRec {
 	rec, ok := m.jobs.Find(c.job)
 	if !ok {
 		panic("broken invariant: a live claim without its job")

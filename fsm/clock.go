@@ -14,7 +14,7 @@ const far = int64(1) << 61
 
 // advanceClocks: the wall clock never goes back, but by SetClock; the lease clock moves only between two batches of one leadership, so never faster than
 // real time (docs/architecture.md#clocks).
-func (m *Machine) advanceClocks(b *logv1.Batch) {
+func (m *machine) advanceClocks(b *logv1.Batch) {
 	m.wall = max(m.wall, min(b.GetNowMs(), far))
 	if m.started && b.GetLeadership() == m.leadership && b.GetMonotonicMs() > m.monotonic {
 		step := uint64(b.GetMonotonicMs()) - uint64(m.monotonic) // cannot overflow as an unsigned difference
@@ -25,7 +25,7 @@ func (m *Machine) advanceClocks(b *logv1.Batch) {
 
 // setClock sets the wall clock back, where a wrong one had advanced it. What was computed from the wrong time stays: fires that were taken, due
 // times, histories. Only back: forward it goes by itself.
-func (m *Machine) setClock(c *logv1.SetClock, res *logv1.Result) {
+func (m *machine) setClock(c *logv1.SetClock, res *logv1.Result) {
 	if c.GetNowMs() < 0 || c.GetNowMs() > m.wall {
 		res.Refusal = invalid("now_ms", decimal(c.GetNowMs()), "0.."+decimal(m.wall))
 		return
@@ -59,7 +59,7 @@ func later(at, d int64) int64 {
 const mostTimers = 4096
 
 // runTimers runs what is due, by (end, fence), (end, session), (end, job); the rest comes in the next batch.
-func (m *Machine) runTimers() {
+func (m *machine) runTimers() {
 	m.runGateTimers()
 	runDue(m, m.limitHoldDues, m.lease, func(h limitHold) int64 { return h.due }, m.reviewLimitHold)
 	m.runStamps(&m.leaseEnds, m.lease, func(s stamp) {
@@ -97,7 +97,7 @@ func (m *Machine) runTimers() {
 }
 
 // runDue runs the due timers of one kind up to the bound. run takes its timer out of the tree.
-func runDue[T any](m *Machine, tree *btree.BTreeG[T], clock int64, at func(T) int64, run func(T)) {
+func runDue[T any](m *machine, tree *btree.BTreeG[T], clock int64, at func(T) int64, run func(T)) {
 	if tree.Len() == 0 { // most kinds have no timer, and this is cheaper than Min
 		return
 	}
@@ -114,7 +114,7 @@ func runDue[T any](m *Machine, tree *btree.BTreeG[T], clock int64, at func(T) in
 }
 
 // runStamps is runDue for a timeline.
-func (m *Machine) runStamps(timers *timeline, clock int64, run func(stamp)) {
+func (m *machine) runStamps(timers *timeline, clock int64, run func(stamp)) {
 	for done := 0; ; done++ {
 		first, ok := timers.Min()
 		if !ok || first.at > clock {
@@ -129,7 +129,7 @@ func (m *Machine) runStamps(timers *timeline, clock int64, run func(stamp)) {
 }
 
 // wakeExcluded lists the jobs whose exclusions ended. It changes no fact, so it needs no bound beside the number of exclusions.
-func (m *Machine) wakeExcluded() {
+func (m *machine) wakeExcluded() {
 	for {
 		first, ok := m.exclEnds.Min()
 		if !ok || first.at > m.wall {
@@ -140,8 +140,7 @@ func (m *Machine) wakeExcluded() {
 	}
 }
 
-// NextTimers says when the next timers of both clocks are due, in milliseconds.
-func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
+func (m *machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 	note := func(best *int64, has *bool, at int64, ok bool) {
 		if ok && (!*has || at < *best) {
 			*best, *has = at, true

@@ -50,7 +50,7 @@ func TestEveryCommandChecksOwnership(t *testing.T) {
 	// These create something new, or check each job while they run.
 	checkedLater := strings.Fields("register open_session enqueue cancel_many retry_many update_many delete_many")
 	key := &logv1.ApiKey{Name: "team", Roles: anyMember, AllUsers: true, Prefix: "team_"}
-	m := New()
+	m := newMachine(nil)
 	m.Apply(1, &logv1.Batch{Rules: Rules, Commands: []*logv1.Command{
 		{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key, Secret: &logv1.Secret{Hash: make([]byte, 32)}}}},
 		{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{Name: "other", Nonce: 1}}},

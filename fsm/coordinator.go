@@ -37,7 +37,7 @@ func checkCoordinator(name string) *logv1.Refusal {
 }
 
 // coordinate changes what is derived for a coordinator; "" is none.
-func (m *Machine) coordinate(name string, change func(*coordination)) {
+func (m *machine) coordinate(name string, change func(*coordination)) {
 	if name == "" {
 		return
 	}
@@ -51,12 +51,12 @@ func (m *Machine) coordinate(name string, change func(*coordination)) {
 }
 
 // countCoordinated counts a job that is not settled and came or went.
-func (m *Machine) countCoordinated(j *logv1.Job, by int64) {
+func (m *machine) countCoordinated(j *logv1.Job, by int64) {
 	m.coordinate(j.Coordinator, func(c *coordination) { c.jobs += by })
 }
 
 // occupy: a claim of the job's coordinator lives from now on, so no other job of it stands in the lines.
-func (m *Machine) occupy(fence uint64, j *logv1.Job) {
+func (m *machine) occupy(fence uint64, j *logv1.Job) {
 	if j.Coordinator == "" {
 		return
 	}
@@ -65,7 +65,7 @@ func (m *Machine) occupy(fence uint64, j *logv1.Job) {
 }
 
 // vacate: the live claim of the job's coordinator has ended, and its head stands in the lines.
-func (m *Machine) vacate(j *logv1.Job) {
+func (m *machine) vacate(j *logv1.Job) {
 	if j.Coordinator == "" {
 		return
 	}
@@ -75,7 +75,7 @@ func (m *Machine) vacate(j *logv1.Job) {
 }
 
 // leaveBoard takes a job off the board. If it was the head of its coordinator, the next head may stand now, even if its own key held it back.
-func (m *Machine) leaveBoard(j *logv1.Job) {
+func (m *machine) leaveBoard(j *logv1.Job) {
 	wasHead := false
 	if j.Coordinator != "" {
 		head, _, _ := m.board.Head(j.Coordinator)
@@ -88,14 +88,14 @@ func (m *Machine) leaveBoard(j *logv1.Job) {
 }
 
 // headReady notes that the head of a coordinator stands in the lines since just now.
-func (m *Machine) headReady(coordinator string) {
+func (m *machine) headReady(coordinator string) {
 	if id, stands, found := m.board.Head(coordinator); found && stands {
 		m.noteReady(uint64(id), nil)
 	}
 }
 
 // addMember notes that a schedule's template names a coordinator; "" is none. It is derived: a restore calls it again for each.
-func (m *Machine) addMember(coordinator, schedule string) {
+func (m *machine) addMember(coordinator, schedule string) {
 	if _, known := m.members.Get(membership{coordinator, schedule}); known || coordinator == "" {
 		return
 	}
@@ -104,7 +104,7 @@ func (m *Machine) addMember(coordinator, schedule string) {
 }
 
 // removeMember is the opposite of addMember.
-func (m *Machine) removeMember(coordinator, schedule string) {
+func (m *machine) removeMember(coordinator, schedule string) {
 	if _, known := m.members.Delete(membership{coordinator, schedule}); known {
 		m.coordinate(coordinator, func(c *coordination) { c.members-- })
 	}
@@ -121,9 +121,7 @@ type CoordinatorView struct {
 	Members int // schedules
 }
 
-// Coordinators lists those that exist by name, those after a name (empty: all), at most limit; next is from where the next page goes on,
-// empty for the last one. A coordinator exists while a job that is not over, or a schedule, names it.
-func (m *Machine) Coordinators(after string, limit int) (list []CoordinatorView, next string) {
+func (m *machine) Coordinators(after string, limit int) (list []CoordinatorView, next string) {
 	m.coordinators.Ascend(after, func(name string, c coordination) bool {
 		if name == after {
 			return true
@@ -140,9 +138,7 @@ func (m *Machine) Coordinators(after string, limit int) (list []CoordinatorView,
 	return list, next
 }
 
-// Coordinator by name, with its waiting jobs in order and the names of its schedules, at most limit of each. False: no job that is not over
-// and no schedule names it.
-func (m *Machine) Coordinator(name string, limit int) (view CoordinatorView, line []JobID, members []string, ok bool) {
+func (m *machine) Coordinator(name string, limit int) (view CoordinatorView, line []JobID, members []string, ok bool) {
 	c, ok := m.coordinators.Get(name)
 	if !ok {
 		return CoordinatorView{}, nil, nil, false
@@ -157,7 +153,7 @@ func (m *Machine) Coordinator(name string, limit int) (view CoordinatorView, lin
 	return m.coordinatorView(name, c), m.board.Sequence(name, limit), members, true
 }
 
-func (m *Machine) coordinatorView(name string, c coordination) CoordinatorView {
+func (m *machine) coordinatorView(name string, c coordination) CoordinatorView {
 	v := CoordinatorView{Name: name, Waiting: m.board.WaitingOf(name), Members: c.members}
 	v.Head, _, _ = m.board.Head(name)
 	if c.busy != 0 {
@@ -167,9 +163,7 @@ func (m *Machine) coordinatorView(name string, c coordination) CoordinatorView {
 	return v
 }
 
-// CoordinatorHas reports whether visible is true for the running job of a coordinator, or for one
-// that waits in it.
-func (i *Insight) CoordinatorHas(name string, visible func(queue, user, kind string) bool) bool {
+func (i *insight) CoordinatorHas(name string, visible func(queue, user, kind string) bool) bool {
 	room := jobstore.NewRecord()
 	isVisible := func(id JobID) bool {
 		rec, ok := i.jobs.Look(uint64(id), room)

@@ -30,7 +30,7 @@ type queueLive struct {
 
 // liveQueue returns m.queueLive[name]. A command asks for its job's queue many times, so that one is
 // found without hashing.
-func (m *Machine) liveQueue(name string) *queueLive {
+func (m *machine) liveQueue(name string) *queueLive {
 	if q := m.recentQueue; q != nil && q.name == name {
 		return q
 	}
@@ -38,7 +38,7 @@ func (m *Machine) liveQueue(name string) *queueLive {
 }
 
 // queueRecord returns the record in m.queues, or nil.
-func (m *Machine) queueRecord(name string) *logv1.QueueRecord {
+func (m *machine) queueRecord(name string) *logv1.QueueRecord {
 	if q := m.recentQueue; q != nil && q.name == name {
 		return q.rec
 	}
@@ -84,7 +84,7 @@ type userLive struct {
 const idleLife = 30 * 24 * 60 * 60 * 1000
 
 // userWorks counts one more job that is not history.
-func (m *Machine) userWorks(name string) *userLive {
+func (m *machine) userWorks(name string) *userLive {
 	u := m.userLive[name]
 	if u == nil {
 		u = &userLive{name: name}
@@ -98,7 +98,7 @@ func (m *Machine) userWorks(name string) *userLive {
 	return u
 }
 
-func (m *Machine) userRests(u *userLive) {
+func (m *machine) userRests(u *userLive) {
 	name := u.name
 	if u.busy--; u.busy > 0 {
 		return
@@ -110,7 +110,7 @@ func (m *Machine) userRests(u *userLive) {
 }
 
 // forgetUser drops the turns of a user who was idle for long.
-func (m *Machine) forgetUser(end nameStamp) {
+func (m *machine) forgetUser(end nameStamp) {
 	m.idleEnds.Delete(end)
 	m.users.Delete(end.name)
 	if key, known := m.introduced.Delete(end.name); known {
@@ -130,7 +130,7 @@ func (m *Machine) forgetUser(end nameStamp) {
 }
 
 // countRunning counts a live claim that came or went.
-func (m *Machine) countRunning(queue, user string, by int64) {
+func (m *machine) countRunning(queue, user string, by int64) {
 	q, u := m.liveQueue(queue), m.userLive[user]
 	in := q.user(user)
 	q.running += by
@@ -149,7 +149,7 @@ func reached(limit, n int64) bool { return limit > 0 && n >= limit }
 
 // The gates close what reached its limit, or open it, and report whether they opened it.
 
-func (m *Machine) gateQueue(name string, q *queueLive) (opened bool) {
+func (m *machine) gateQueue(name string, q *queueLive) (opened bool) {
 	closed := q.rec.GetPaused() || reached(q.rec.GetSettings().GetMaxRunning(), q.running)
 	if closed == q.closed {
 		return false
@@ -164,7 +164,7 @@ func (m *Machine) gateQueue(name string, q *queueLive) (opened bool) {
 	return true
 }
 
-func (m *Machine) gateUserIn(queue string, q *queueLive, user string, in *queueUser) (opened bool) {
+func (m *machine) gateUserIn(queue string, q *queueLive, user string, in *queueUser) (opened bool) {
 	closed := reached(q.rec.GetSettings().GetMaxRunningPerUser(), in.running)
 	if closed == in.shut {
 		return false
@@ -179,7 +179,7 @@ func (m *Machine) gateUserIn(queue string, q *queueLive, user string, in *queueU
 	return true
 }
 
-func (m *Machine) gateUser(name string, u *userLive) (opened bool) {
+func (m *machine) gateUser(name string, u *userLive) (opened bool) {
 	closed := reached(m.settings.GetMaxRunningPerUser(), u.running)
 	if closed == u.closed {
 		return false
@@ -195,7 +195,7 @@ func (m *Machine) gateUser(name string, u *userLive) (opened bool) {
 }
 
 // noteRoom: a claim ended, so where limits count one more job may go: whichever is next in the line of the queue.
-func (m *Machine) noteRoom(queue string, q *queueLive, opened bool) {
+func (m *machine) noteRoom(queue string, q *queueLive, opened bool) {
 	if q.rec.GetSettings().GetMaxRunning() > 0 || q.rec.GetSettings().GetMaxRunningPerUser() > 0 {
 		m.batch.room = append(m.batch.room, queue)
 	}
@@ -205,7 +205,7 @@ func (m *Machine) noteRoom(queue string, q *queueLive, opened bool) {
 }
 
 // gated: jobs of this queue and user do not stand in the lines now.
-func (m *Machine) gated(queue, user string) bool {
+func (m *machine) gated(queue, user string) bool {
 	q := m.liveQueue(queue)
 	if q.closed || m.settings.GetMaxRunningPerUser() == 0 && q.rec.GetSettings().GetMaxRunningPerUser() == 0 {
 		return q.closed // no user has a limit
@@ -240,9 +240,7 @@ func addCount(counts *map[string]int64, user string, by int64) {
 	}
 }
 
-// Own counts the scheduled, pending and running jobs of some users in a queue; "": in all queues. Running are live claims, so also of cancelled jobs
-// whose worker has not let go. It costs a look at each queue and user, whatever the number of jobs.
-func (m *Machine) Own(queue string, users []string) *logv1.Counts {
+func (m *machine) Own(queue string, users []string) *logv1.Counts {
 	out := &logv1.Counts{}
 	add := func(q *queueLive) {
 		for _, user := range users {
@@ -265,8 +263,7 @@ func (m *Machine) Own(queue string, users []string) *logv1.Counts {
 	return out
 }
 
-// OwnWhere is Own for the queues and users that a function selects. It costs a look at each queue, and at each user with jobs in it.
-func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *logv1.Counts {
+func (m *machine) OwnWhere(queue string, owned func(queue, user string) bool) *logv1.Counts {
 	out := &logv1.Counts{}
 	for name, q := range m.queueOrAll(queue) { // sums, so the order does not show
 		for user, n := range q.delayed {
@@ -284,8 +281,7 @@ func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *l
 	return out
 }
 
-// RetryingWhere is OwnWhere for retrying jobs.
-func (m *Machine) RetryingWhere(queue string, owned func(queue, user string) bool) (count int64) {
+func (m *machine) RetryingWhere(queue string, owned func(queue, user string) bool) (count int64) {
 	for name, q := range m.queueOrAll(queue) { // a sum, so the order does not show
 		for user, n := range q.retries {
 			if owned(name, user) {
@@ -297,7 +293,7 @@ func (m *Machine) RetryingWhere(queue string, owned func(queue, user string) boo
 }
 
 // queueOrAll returns the named queue, or all queues if the name is empty.
-func (m *Machine) queueOrAll(name string) map[string]*queueLive {
+func (m *machine) queueOrAll(name string) map[string]*queueLive {
 	if name == "" {
 		return m.queueLive
 	}
@@ -307,7 +303,7 @@ func (m *Machine) queueOrAll(name string) map[string]*queueLive {
 	return nil
 }
 
-func (m *Machine) countsOf(name string) *logv1.Counts {
+func (m *machine) countsOf(name string) *logv1.Counts {
 	c := &m.queueLive[name].counts
 	return &logv1.Counts{Scheduled: c[scheduled], Pending: c[pending], Running: c[running], Succeeded: c[succeeded], Failed: c[failed],
 		TimedOut: c[timedOut], Cancelled: c[cancelled]}

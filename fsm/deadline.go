@@ -12,7 +12,7 @@ const maxExpiredInClaim = 16
 const expiredError = "expired: no attempt started before the deadline of start_within"
 
 // setDeadline fixes the deadline of a job that becomes pending for the first time.
-func (m *Machine) setDeadline(j *logv1.Job) {
+func (m *machine) setDeadline(j *logv1.Job) {
 	if j.Attempt > 0 || j.StartByMs != 0 || m.rules < 8 {
 		return
 	}
@@ -22,7 +22,7 @@ func (m *Machine) setDeadline(j *logv1.Job) {
 }
 
 // isOverdue reports whether a waiting job may no longer start.
-func (m *Machine) isOverdue(id JobID) bool {
+func (m *machine) isOverdue(id JobID) bool {
 	if first, any := m.deadlines.Min(); !any || first.at > m.wall {
 		return false
 	}
@@ -31,7 +31,7 @@ func (m *Machine) isOverdue(id JobID) bool {
 }
 
 // expire ends a scheduled or pending job whose deadline has passed.
-func (m *Machine) expire(id uint64) {
+func (m *machine) expire(id uint64) {
 	old, _ := m.jobs.FindActive(id)
 	rec := old.Edit()
 	if rec.Job.Error == "" || m.rules >= formatBounds && isLossError(rec.Job.Error) {

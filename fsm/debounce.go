@@ -13,7 +13,7 @@ import (
 
 // admitOptions checks the options of a duplicate like those of a new job, and completes the demand
 // for them. It gives h what the holder will have.
-func (m *Machine) admitOptions(n *logv1.NewJob, h *keyHolder, d *demand) *logv1.Refusal {
+func (m *machine) admitOptions(n *logv1.NewJob, h *keyHolder, d *demand) *logv1.Refusal {
 	l, held := proto.CloneOf(n.GetLimits()), h.limits
 	l.UniqueUntil, l.DebounceMs, l.MaxDebounceMs = held.UniqueUntil, held.DebounceMs, held.MaxDebounceMs
 	l.After, l.When, l.Batch, l.Open = held.After, held.When, held.Batch, held.Open
@@ -33,7 +33,7 @@ func (m *Machine) admitOptions(n *logv1.NewJob, h *keyHolder, d *demand) *logv1.
 
 // debounce gives an unclaimed job the payload and the admitted options of its duplicate, and postpones
 // it if it is scheduled.
-func (m *Machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
+func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
 	old, _ := m.jobs.FindActive(id)
 	rec := old.Edit()
 	j := rec.Job
@@ -56,7 +56,7 @@ func (m *Machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
 
 // takeOptions gives the edit j of a waiting job the options of a duplicate, and restarts its deadline.
 // It reports whether a pending job must be indexed again.
-func (m *Machine) takeOptions(old, j *logv1.Job, n *logv1.NewJob, d *demand) (moves bool) {
+func (m *machine) takeOptions(old, j *logv1.Job, n *logv1.NewJob, d *demand) (moves bool) {
 	j.Priority, j.MemoryBytes, j.Labels, j.Trace = n.GetPriority(), n.GetMemoryBytes(), n.GetLabels(), n.GetTrace()
 	j.Limits, j.Rounding, j.AffinityIgnored = d.limits, d.rounding, d.affinityIgnored
 	if n.GetInsertFront() {
@@ -99,7 +99,7 @@ func supersededError(j *logv1.Job) string {
 }
 
 // becomeNewest is for the job that addJob stores next.
-func (m *Machine) becomeNewest(j *logv1.Job) {
+func (m *machine) becomeNewest(j *logv1.Job) {
 	if j.Limits.GetDebounceMs() == 0 || m.rules < RepairRules {
 		return
 	}
@@ -111,7 +111,7 @@ func (m *Machine) becomeNewest(j *logv1.Job) {
 }
 
 // supersede spares a job that others wait for, since they would be cancelled with it, and a batch.
-func (m *Machine) supersede(id, by uint64) {
+func (m *machine) supersede(id, by uint64) {
 	old, _ := m.jobs.Find(id)
 	rec := old.Edit()
 	j, l := rec.Job, editLineage(rec.Job)
@@ -127,7 +127,7 @@ func (m *Machine) supersede(id, by uint64) {
 }
 
 // cancelSuperseded stores an edit without a live claim as cancelled, instead of letting it wait.
-func (m *Machine) cancelSuperseded(old, rec *jobRec) {
+func (m *machine) cancelSuperseded(old, rec *jobRec) {
 	j := rec.Job
 	j.Error = supersededError(j)
 	m.note(rec, logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED, 0)

@@ -8,14 +8,14 @@ import (
 // It belongs to Rules.
 const maxDeleteWork = 4096
 
-func (m *Machine) delete(id uint64, res *logv1.Result) {
+func (m *machine) delete(id uint64, res *logv1.Result) {
 	if _, res.Refusal = m.deleteFinished(id); res.Refusal == nil && m.byOperator() {
 		m.record("delete_job", "job", number(id))
 	}
 }
 
 // deleteMany has an outcome only for the jobs that it reaches within maxDeleteWork.
-func (m *Machine) deleteMany(jobs []uint64, res *logv1.Result) {
+func (m *machine) deleteMany(jobs []uint64, res *logv1.Result) {
 	if res.Refusal = checkJobCount(jobs); res.Refusal != nil {
 		return
 	}
@@ -33,7 +33,7 @@ func (m *Machine) deleteMany(jobs []uint64, res *logv1.Result) {
 }
 
 // deleteFinished deletes a job of the history as retention would, so its idempotency key stays.
-func (m *Machine) deleteFinished(id uint64) (work int, refusal *logv1.Refusal) {
+func (m *machine) deleteFinished(id uint64) (work int, refusal *logv1.Refusal) {
 	rec, ok := m.jobs.Find(id)
 	switch {
 	case !ok:

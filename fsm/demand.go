@@ -30,9 +30,7 @@ const (
 	maxDemandSlots = 1 << 32
 )
 
-// Demands returns the demand of each queue that has one, at a wall clock time. The cost grows with
-// the number of queues and shapes, but not with that of jobs. steps is a measure of that cost.
-func (m *Machine) Demands(nowMs int64) (demands map[string]int64, steps int) {
+func (m *machine) Demands(nowMs int64) (demands map[string]int64, steps int) {
 	f := &forecast{m: m, now: max(nowMs, m.wall), record: jobstore.NewRecord(), users: map[string]*int64{}, gates: map[gateID]*gateForecast{}}
 	demands = map[string]int64{}
 	var queues []*queueForecast
@@ -71,7 +69,7 @@ func (m *Machine) Demands(nowMs int64) (demands map[string]int64, steps int) {
 
 // forecast holds what is left of the capacity that queues share.
 type forecast struct {
-	m      *Machine
+	m      *machine
 	now    int64
 	record *jobRec           // room for a job that is looked at
 	users  map[string]*int64 // under the cluster's max_running_per_user

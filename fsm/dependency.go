@@ -148,7 +148,7 @@ type prerequisite struct {
 
 // referenced finds a job that a new job names. One of another user, or outside the sender's key, is
 // refused like one that does not exist. The job is valid until the next use of m.looked.
-func (m *Machine) referenced(option string, id uint64, user string) (*logv1.Job, *logv1.Refusal) {
+func (m *machine) referenced(option string, id uint64, user string) (*logv1.Job, *logv1.Refusal) {
 	rec, ok := m.lookCurrent(id, m.looked.Room())
 	if !ok || rec.Job.User != user || m.batch.key != nil && !KeyCovers(m.batch.key, rec.Job.Queue, user, rec.Job.Kind) {
 		return nil, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id), "option", option)
@@ -158,7 +158,7 @@ func (m *Machine) referenced(option string, id uint64, user string) (*logv1.Job,
 
 // checkReferences checks the batch and the prerequisites that a new job names. It returns the origin
 // of the batch, and the prerequisites in the order of their origins.
-func (m *Machine) checkReferences(p *plan, n *logv1.NewJob) (batch uint64, after []prerequisite, refusal *logv1.Refusal) {
+func (m *machine) checkReferences(p *plan, n *logv1.NewJob) (batch uint64, after []prerequisite, refusal *logv1.Refusal) {
 	l := n.GetLimits()
 	if l.GetBatch() != 0 {
 		j, refusal := m.referenced("batch", l.GetBatch(), n.GetUser())
@@ -227,7 +227,7 @@ func checkJoin(batch *logv1.Job) *logv1.Refusal {
 }
 
 // link connects the job that addJob stores next with its prerequisites and its batch.
-func (m *Machine) link(j *logv1.Job, after []prerequisite) {
+func (m *machine) link(j *logv1.Job, after []prerequisite) {
 	id := m.lastJob + 1
 	if isBatch := j.Limits.GetOpen(); isBatch || len(after) > 0 {
 		j.Prerequisites = &logv1.Prerequisites{IsBatch: isBatch, Open: isBatch}
@@ -272,14 +272,14 @@ func (m *Machine) link(j *logv1.Job, after []prerequisite) {
 }
 
 // noteCounts wakes those who watch a job whose counts have changed.
-func (m *Machine) noteCounts(id uint64) {
+func (m *machine) noteCounts(id uint64) {
 	if grown := m.batch.grown; len(grown) == 0 || grown[len(grown)-1] != id {
 		m.batch.grown = append(m.batch.grown, id)
 	}
 }
 
 // unblock stores an edit with nothing left to wait for, except perhaps its own start time.
-func (m *Machine) unblock(old, rec *jobRec) {
+func (m *machine) unblock(old, rec *jobRec) {
 	j := rec.Job
 	if j.DueMs > m.wall {
 		m.note(rec, logv1.StepKind_STEP_KIND_UNBLOCKED, j.DueMs)
@@ -294,7 +294,7 @@ func (m *Machine) unblock(old, rec *jobRec) {
 	m.pend(old, rec, true)
 }
 
-func (m *Machine) sealBatch(id uint64, res *logv1.Result) {
+func (m *machine) sealBatch(id uint64, res *logv1.Result) {
 	old, ok := m.currentOrSelf(id)
 	if !ok {
 		res.Refusal = refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
@@ -322,7 +322,7 @@ func (m *Machine) sealBatch(id uint64, res *logv1.Result) {
 }
 
 // expireUnsealed ends a batch whose producer never sealed it, and cancels its members.
-func (m *Machine) expireUnsealed(id uint64) {
+func (m *machine) expireUnsealed(id uint64) {
 	old, _ := m.jobs.FindActive(id)
 	rec := old.Edit()
 	rec.Job.Error = neverSealedError
@@ -334,7 +334,7 @@ func (m *Machine) expireUnsealed(id uint64) {
 
 // cancelMembers starts to cancel the members of a finished batch. Before format version 9 it does so
 // once, because no member could be retried in the batch.
-func (m *Machine) cancelMembers(old *jobRec) {
+func (m *machine) cancelMembers(old *jobRec) {
 	j := old.Job
 	if m.memberCount[originOf(j)] == 0 || j.Prerequisites.GetCancelsMembers() && m.rules < RepairRules {
 		return
@@ -350,7 +350,7 @@ func (m *Machine) cancelMembers(old *jobRec) {
 }
 
 // unlink removes a job that is deleted from the indexes, and returns how much work that was.
-func (m *Machine) unlink(j *logv1.Job) (work int) {
+func (m *machine) unlink(j *logv1.Job) (work int) {
 	if j.Lineage.GetReplaced() || j.Limits == nil && j.Lineage == nil && j.Resume == nil && m.dependents.Len() == 0 {
 		return 0
 	}
@@ -375,7 +375,7 @@ func (m *Machine) unlink(j *logv1.Job) (work int) {
 	return work
 }
 
-func (m *Machine) indexMember(batch, id uint64) {
+func (m *machine) indexMember(batch, id uint64) {
 	m.memberIndex.Load(edge{batch, id})
 	m.memberCount[batch]++
 }

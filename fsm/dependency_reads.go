@@ -9,9 +9,7 @@ import (
 // OriginOf returns the ID of the first job in a job's place, which is its own unless it is a retry in place.
 func OriginOf(j *logv1.Job) JobID { return JobID(originOf(j)) }
 
-// Current returns the job that a retry, cancel or seal of this ID is about. It may lack its payload,
-// and must not be changed.
-func (i *Insight) Current(id JobID) (*logv1.Job, bool) {
+func (i *insight) Current(id JobID) (*logv1.Job, bool) {
 	rec, ok := i.currentOrSelf(uint64(id))
 	if !ok {
 		return nil, false
@@ -19,11 +17,7 @@ func (i *Insight) Current(id JobID) (*logv1.Job, bool) {
 	return rec.Job, true
 }
 
-// Prerequisites visits the stored prerequisites of a job whose origins are above after, in ascending
-// order, until visit returns false. For one that was retried, it visits the job that is counted. The
-// jobs may lack their payloads, and must not be changed. missing counts all prerequisites that were
-// deleted. A manual retry has those of its original.
-func (m *Machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (missing uint64) {
+func (m *machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (missing uint64) {
 	of, ok := m.currentOrSelf(uint64(id))
 	if !ok {
 		return 0
@@ -66,8 +60,7 @@ func (m *Machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (m
 	return max(TotalOf(of.Job.Prerequisites), stored) - stored
 }
 
-// Dependents is Prerequisites for the current jobs that have this one in their option after.
-func (m *Machine) Dependents(id, after JobID, visit func(*logv1.Job) bool) {
+func (m *machine) Dependents(id, after JobID, visit func(*logv1.Job) bool) {
 	of, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return
@@ -109,7 +102,7 @@ const (
 )
 
 // followPrerequisites says which job holds up a blocked one, or which jobs a cancelled one needs.
-func (i *Insight) followPrerequisites(a *WhyAnswer) {
+func (i *insight) followPrerequisites(a *WhyAnswer) {
 	if j := a.Job; IsBlocked(j) || awaitsChildren(j) {
 		a.BlockedBy = i.blockerOf(j)
 	} else if j.Prerequisites.GetCause() != 0 && j.RetriedAs == 0 {

@@ -133,7 +133,7 @@ func (f *dependencyFacts) loadRepair(k kind, body []byte) error {
 }
 
 // rebuildFollowUps comes before the jobs, because it says which results are still kept.
-func (m *Machine) rebuildFollowUps() {
+func (m *machine) rebuildFollowUps() {
 	m.followUps.Scan(func(_ uint64, f followUp) bool {
 		if m.bytes += followUpBytes; f.membersFrom != 0 && !f.cancels {
 			m.keepsFrom[f.job] = f.membersFrom
@@ -150,7 +150,7 @@ func (m *Machine) rebuildFollowUps() {
 
 // enlistDependencies indexes a restored job that has options, a lineage or a parent. Whether another
 // job is kept for it is decided afterwards, by reshelveLinked.
-func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
+func (m *machine) enlistDependencies(j *logv1.Job, settled bool) error {
 	if !settled && holdsKey(j) {
 		if other, held := m.uniques[uniqueOf(j)]; held {
 			return fmt.Errorf("jobs %d and %d hold the same unique key", other, j.Id)

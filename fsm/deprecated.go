@@ -8,9 +8,12 @@ import (
 // any job of the queue. It ignores exclusions and the job kinds that workers handle.
 //
 // Deprecated: Use [Machine.Finders], which takes job kinds into account.
+//
+//go:noinline
 func (m *Machine) Stands(queue, user string, size scheduler.Size, anyJob bool) bool {
+	board := m.impl.(*machine).board
 	if anyJob {
-		return m.board.StandsIn(queue)
+		return board.StandsIn(queue)
 	}
-	return m.board.StandsFor(queue, user, size)
+	return board.StandsFor(queue, user, size)
 }

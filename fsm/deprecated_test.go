@@ -9,7 +9,7 @@ import (
 func TestDeprecatedStands(t *testing.T) {
 	m := New()
 	enqueue := enqueueFor("ana", nil)
-	applied(m)(enqueue)
+	applied(m.impl.(*machine))(enqueue)
 	queue, size := enqueue.GetEnqueue().GetJobs()[0].GetQueue(), scheduler.SizeOf(0)
 	for _, c := range []struct {
 		queue, user  string

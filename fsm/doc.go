@@ -13,6 +13,7 @@
 //
 // # Where to look
 //
+//	api*.go           the whole interface: every exported method, behind opaque handles
 //	commands.go       the table of commands: format version, roles, phase, urgency and weight
 //	apply.go          the order in which a batch is run, and which function runs a command
 //	enqueue, claim, finish, cancel_retry, update, delete, lease, session, queue, settings, output,

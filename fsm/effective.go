@@ -18,9 +18,7 @@ type Adjustment struct {
 	Requested, Effective int64
 }
 
-// Effective returns the retry, lease and timeout options that the current settings give a job, and
-// each value that differs from what the job set or inherited. It returns nil for an unknown job.
-func (m *Machine) Effective(id JobID) (values *logv1.Limits, adjusted []Adjustment) {
+func (m *machine) Effective(id JobID) (values *logv1.Limits, adjusted []Adjustment) {
 	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return nil, nil
@@ -67,7 +65,7 @@ func (m *Machine) Effective(id JobID) (values *logv1.Limits, adjusted []Adjustme
 
 // requestedPriority returns the fields that a step needs if a job got another priority than was
 // requested. A job stores only the priority that it got.
-func (m *Machine) requestedPriority(j *logv1.Job, requested int32, front bool) (fields []byte) {
+func (m *machine) requestedPriority(j *logv1.Job, requested int32, front bool) (fields []byte) {
 	if requested == j.Priority || m.batch.rules < formatBounds {
 		return nil
 	}

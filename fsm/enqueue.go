@@ -10,7 +10,7 @@ import (
 )
 
 // enqueue adds jobs: each has its own outcome, or none is added unless all can be.
-func (m *Machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
+func (m *machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 	if n := len(e.GetJobs()); n < 1 || n > MaxJobsAtOnce {
 		r.result.Refusal = invalid("jobs", number(uint64(n)), "1..1000")
 		return
@@ -28,7 +28,7 @@ func (m *Machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 	m.runDeferred()
 }
 
-func (m *Machine) runDeferred() {
+func (m *machine) runDeferred() {
 	for _, run := range m.batch.deferred {
 		run()
 	}
@@ -37,7 +37,7 @@ func (m *Machine) runDeferred() {
 
 // allFit tries all jobs without adding one, and returns them with their positions resolved. When one is refused it fills in the outcomes and
 // returns nil.
-func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome) []*logv1.NewJob {
+func (m *machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome) []*logv1.NewJob {
 	p, fits := &plan{held: newLedger(), byQueue: holdings{}, positions: newPositions(jobs)}, true
 	for i, n := range jobs {
 		var a admission
@@ -62,7 +62,7 @@ func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome)
 	return nil
 }
 
-func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
+func (m *machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	var a admission
 	if out.Refusal = m.admit(nil, m.batch.by, n, &a); out.Refusal != nil {
 		return
@@ -82,7 +82,7 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 }
 
 // create adds a job that was admitted, and returns its ID.
-func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
+func (m *machine) create(n *logv1.NewJob, a *admission) uint64 {
 	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
 	j.Resume = a.resume
@@ -112,7 +112,7 @@ func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	return j.Id
 }
 
-func (m *Machine) priorityAtFront(j *logv1.Job) int32 {
+func (m *machine) priorityAtFront(j *logv1.Job) int32 {
 	if top, found := m.frontPriority(j.Queue, j.User); found {
 		return int32(min(int64(top)+1, math.MaxInt32))
 	}
@@ -121,7 +121,7 @@ func (m *Machine) priorityAtFront(j *logv1.Job) int32 {
 
 // frontPriority is the highest of the jobs behind which a job at the front must not stand. Before rules 6 those that a coordinator holds back do
 // not count.
-func (m *Machine) frontPriority(queue, user string) (top int32, found bool) {
+func (m *machine) frontPriority(queue, user string) (top int32, found bool) {
 	top, found = m.board.FrontPriority(queue, user)
 	if m.batch.rules >= 6 {
 		if held, any := m.board.TopCoordinated(queue); any && (!found || held > top) {
@@ -132,7 +132,7 @@ func (m *Machine) frontPriority(queue, user string) (top int32, found bool) {
 }
 
 // beforeHead is the first due time that puts a job before all that wait under the coordinator.
-func (m *Machine) beforeHead(coordinator string) int64 {
+func (m *machine) beforeHead(coordinator string) int64 {
 	id, _, waits := m.board.Head(coordinator)
 	if !waits {
 		return math.MaxInt64
@@ -142,7 +142,7 @@ func (m *Machine) beforeHead(coordinator string) int64 {
 }
 
 // prepare makes the queue and the user of a job that was admitted, if they are new.
-func (m *Machine) prepare(d *demand) {
+func (m *machine) prepare(d *demand) {
 	if d.adds[heldQueues] > 0 {
 		rec := &logv1.QueueRecord{Name: d.queue, Settings: &logv1.QueueSettings{}}
 		if m.rules >= 8 {
@@ -156,7 +156,7 @@ func (m *Machine) prepare(d *demand) {
 }
 
 // jobOf is the job that was admitted, without what addJob fills in. It calls prepare. The record is valid until the next call.
-func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
+func (m *machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 	m.prepare(d)
 	rec := m.newJob.Empty()
 	j := rec.Job
@@ -169,7 +169,7 @@ func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 
 // addJob stores a new job: scheduled if it is blocked or its due time is to come, else pending.
 // replaced is the requested priority that insert_front replaced, or 0.
-func (m *Machine) addJob(rec *jobRec, due int64, replaced int32) {
+func (m *machine) addJob(rec *jobRec, due int64, replaced int32) {
 	j := rec.Job
 	priority := cmp.Or(replaced, j.Priority)
 	m.lastJob++
@@ -233,7 +233,7 @@ type admission struct {
 
 // admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of
 // the machine.
-func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv1.Refusal {
+func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv1.Refusal {
 	if refusal := firstOf(m.checkNewJob(n), checkCoordinator(n.GetCoordinator())); refusal != nil {
 		return refusal
 	}
@@ -308,7 +308,7 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 }
 
 // roomForJob checks a demand that adds this many bytes to the state against every bound and quota.
-func (m *Machine) roomForJob(d *demand, size int64) *logv1.Refusal {
+func (m *machine) roomForJob(d *demand, size int64) *logv1.Refusal {
 	if d.adds[heldQueues] > 0 {
 		if refusal := m.roomForQueue(d.plan, d.queue); refusal != nil {
 			return refusal
@@ -321,7 +321,7 @@ func (m *Machine) roomForJob(d *demand, size int64) *logv1.Refusal {
 }
 
 // roomForQueue refuses a queue that would have to be made, and may not be; nil for one that is there.
-func (m *Machine) roomForQueue(p *plan, queue string) *logv1.Refusal {
+func (m *machine) roomForQueue(p *plan, queue string) *logv1.Refusal {
 	switch {
 	case m.hasQueue(queue):
 		return nil
@@ -332,7 +332,7 @@ func (m *Machine) roomForQueue(p *plan, queue string) *logv1.Refusal {
 }
 
 // room checks the numbers and bytes of the state for one more job.
-func (m *Machine) room(who party, size int64, newUser bool) *logv1.Refusal {
+func (m *machine) room(who party, size int64, newUser bool) *logv1.Refusal {
 	p := who.plan.numbers()
 	if r := full("max_jobs", m.usedFor(who, inJobs)+p.jobs, m.settings.GetMaxJobs()); r != nil {
 		return r
@@ -349,7 +349,7 @@ func (m *Machine) room(who party, size int64, newUser bool) *logv1.Refusal {
 	return nil
 }
 
-func (m *Machine) roomForBytes(who party, size int64) *logv1.Refusal {
+func (m *machine) roomForBytes(who party, size int64) *logv1.Refusal {
 	if used := m.usedFor(who, inBytes); used+who.plan.numbers().bytes+size > m.settings.GetMaxStateBytes() {
 		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(used), "most", decimal(m.settings.GetMaxStateBytes()))
 	}
@@ -362,7 +362,7 @@ func newJobBytes(n *logv1.NewJob) int64 {
 		jobstore.OptionBytes(n.GetLimits()) + jobstore.TraceBytes(n.GetTrace())
 }
 
-func (m *Machine) checkNewJob(n *logv1.NewJob) *logv1.Refusal {
+func (m *machine) checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 	switch {
 	case n.GetQueue() != "" && !validQueue(m.rules, n.GetQueue()):
 		return invalid("queue", n.GetQueue(), "name")
@@ -410,7 +410,7 @@ func keyReused(n *logv1.NewJob) *logv1.Refusal {
 	return refuse(logv1.Reason_REASON_KEY_REUSED, "key", n.GetIdempotencyKey(), "user", n.GetUser())
 }
 
-func (m *Machine) addKey(n *logv1.NewJob, hash []byte, job uint64) {
+func (m *machine) addKey(n *logv1.NewJob, hash []byte, job uint64) {
 	id := keyOf(n)
 	k := &logv1.KeyRecord{User: n.GetUser(), Key: n.GetIdempotencyKey(), Hash: hash, Job: job, MadeMs: m.wall}
 	if m.rules >= 8 {
@@ -422,7 +422,7 @@ func (m *Machine) addKey(n *logv1.NewJob, hash []byte, job uint64) {
 	m.bytes += keyBytes(id)
 }
 
-func (m *Machine) dropKey(end nameStamp) {
+func (m *machine) dropKey(end nameStamp) {
 	m.keyEnds.Delete(end)
 	k, _ := m.keys.Delete(end.name)
 	m.ledger.countIdempotencyKey(end.name, k, -1)

@@ -199,15 +199,14 @@ func usualEvents(c *logv1.Command) int {
 	return 0
 }
 
-// Reuse the room of an outcome's events for the next batch, once nobody reads them. Called like Apply.
-func (m *Machine) Reuse(o *Outcome) {
+func (m *machine) Reuse(o *Outcome) {
 	if n := cap(o.Events); 0 < n && n <= mostKept {
 		m.events = o.Events[:0]
 	}
 }
 
 // newEvent is an empty one at the end of the batch's events.
-func (m *Machine) newEvent() *Event {
+func (m *machine) newEvent() *Event {
 	list := m.batch.out.Events
 	if list == nil {
 		usual := 0
@@ -223,23 +222,23 @@ func (m *Machine) newEvent() *Event {
 	return &list[len(list)-1]
 }
 
-func (m *Machine) event(e Event) {
+func (m *machine) event(e Event) {
 	at := m.newEvent()
 	e.Place, e.By = at.Place, at.By
 	*at = e
 }
 
-func (m *Machine) jobEvent(kind EventKind, j *logv1.Job) {
+func (m *machine) jobEvent(kind EventKind, j *logv1.Job) {
 	e := m.newEvent()
 	e.Kind, e.Job, e.Queue, e.User, e.State, e.Fence = kind, JobID(j.Id), j.Queue, j.User, j.State, Fence(j.Fence)
 	e.Worker, e.Lane, e.Schedule = j.Worker, j.Lane, j.Schedule
 }
 
-func (m *Machine) news(session uint64) {
+func (m *machine) news(session uint64) {
 	m.batch.out.News = append(m.batch.out.News, SessionID(session))
 }
 
-func (m *Machine) freed(session uint64, lane uint32) {
+func (m *machine) freed(session uint64, lane uint32) {
 	ref := LaneRef{SessionID(session), lane}
 	list := m.batch.out.Freed
 	for i := len(list) - 1; i >= 0 && i >= len(list)-64; i-- {
@@ -250,7 +249,7 @@ func (m *Machine) freed(session uint64, lane uint32) {
 	m.batch.out.Freed = append(list, ref)
 }
 
-func (m *Machine) reoffer(session uint64) {
+func (m *machine) reoffer(session uint64) {
 	list := m.batch.out.Reoffer
 	if m.batch.handsOut && (len(list) == 0 || list[len(list)-1] != SessionID(session)) {
 		m.batch.out.Reoffer = append(m.batch.out.Reoffer, SessionID(session))
@@ -265,7 +264,7 @@ type readyJob struct {
 }
 
 // noteReady is told of the job if the caller has it.
-func (m *Machine) noteReady(id uint64, j *logv1.Job) {
+func (m *machine) noteReady(id uint64, j *logv1.Job) {
 	if !m.batch.handsOut {
 		return
 	}
@@ -277,7 +276,7 @@ func (m *Machine) noteReady(id uint64, j *logv1.Job) {
 }
 
 // gatherReady turns the jobs that became pending and still may be claimed into counts, in the order in which each kind first appeared.
-func (m *Machine) gatherReady() {
+func (m *machine) gatherReady() {
 	if !m.batch.handsOut || len(m.batch.ready) == 0 && len(m.batch.room) == 0 {
 		return
 	}
@@ -390,7 +389,7 @@ func (f *idFilter) again(list []readyJob, at int) bool {
 }
 
 // gatherRoom adds, for each queue with a limit, how many claims of it ended, if jobs wait there and it is open.
-func (m *Machine) gatherRoom() {
+func (m *machine) gatherRoom() {
 	at := map[string]int{}
 	for _, queue := range m.batch.room {
 		if q := m.queueLive[queue]; q == nil || q.closed || m.board.WaitingIn(queue) == 0 {
@@ -406,16 +405,12 @@ func (m *Machine) gatherRoom() {
 	}
 }
 
-// KindsMatter reports whether a live worker has a scope, so that the kind of a job may decide who gets it.
-func (m *Machine) KindsMatter() bool { return m.board.Scopes() > 0 }
+func (m *machine) KindsMatter() bool { return m.board.Scopes() > 0 }
 
-// ScopesFor lists the scopes of workers that may get such a job: nil for those that get every one.
-func (m *Machine) ScopesFor(queue, user, kind string) []*scheduler.Scope {
+func (m *machine) ScopesFor(queue, user, kind string) []*scheduler.Scope {
 	return m.board.ScopesFor(queue, user, kind)
 }
 
-// Finders lists the scopes of workers whose claim would find something where these jobs stand, unless they are excluded from it. None:
-// nothing is left there. nil in the list stands for every job.
-func (m *Machine) Finders(r Ready) []*scheduler.Scope {
+func (m *machine) Finders(r Ready) []*scheduler.Scope {
 	return m.board.FindersOf(r.Queue, r.User, r.Size, r.Kind, r.Any)
 }

@@ -37,7 +37,7 @@ type shortage struct {
 }
 
 // nextOwnedEviction is nextEviction for format version 9. The owners must be ranked.
-func (m *Machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
+func (m *machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
 	s := shortage{inBytes, m.excess(m.bytes, m.settings.GetMaxStateBytes())}
 	if s.excess <= 0 {
 		s = shortage{inJobs, m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs())}
@@ -61,7 +61,7 @@ func (m *Machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
 
 // spareOthers returns what goes instead of a victim in the history, if another user keeps more results
 // than its owner has there: that user's own history, or else their oldest kept result.
-func (m *Machine) spareOthers(v, kept victim, s shortage) victim {
+func (m *machine) spareOthers(v, kept victim, s shortage) victim {
 	of, _ := m.jobs.Find(v.job)
 	keeper, _ := m.jobs.Find(kept.job)
 	if of.Job.User == keeper.Job.User || m.keepers[keeper.Job.User][s.of] <= m.owners.of(of.Job).held[s.of] {
@@ -76,7 +76,7 @@ func (m *Machine) spareOthers(v, kept victim, s shortage) victim {
 }
 
 // victimAmong chooses among the keys of the cluster or the users of a key.
-func (m *Machine) victimAmong(parent *owner, s shortage) victim {
+func (m *machine) victimAmong(parent *owner, s shortage) victim {
 	if parent.children == nil {
 		return m.victimOfUser(parent, s)
 	}
@@ -98,7 +98,7 @@ func (m *Machine) victimAmong(parent *owner, s shortage) victim {
 
 // victimOfUser prefers successes. While those are too young, failures go only as they would if they
 // belonged to another owner.
-func (m *Machine) victimOfUser(o *owner, s shortage) victim {
+func (m *machine) victimOfUser(o *owner, s shortage) victim {
 	success := m.oldestOf(o.shelf(false))
 	if failures := o.failures[s.of]; success.at <= m.wall || o.held[s.of]-2*failures >= s.excess {
 		return success
@@ -106,7 +106,7 @@ func (m *Machine) victimOfUser(o *owner, s shortage) victim {
 	return success.orEarlier(m.oldestOf(o.shelf(true)))
 }
 
-func (m *Machine) oldestOf(shelf *timeline) victim {
+func (m *machine) oldestOf(shelf *timeline) victim {
 	oldest, any := shelf.Min()
 	if !any {
 		return noVictim
@@ -122,7 +122,7 @@ func (m *Machine) oldestOf(shelf *timeline) victim {
 
 // isKeptBeyondQuota reports whether a result that a batch keeps goes before the history. It does if
 // its key holds more than its byte quota, and no key has more than a little history left.
-func (m *Machine) isKeptBeyondQuota(id uint64, s shortage) bool {
+func (m *machine) isKeptBeyondQuota(id uint64, s shortage) bool {
 	largest := m.owners.first(&m.owners.all, inBytes)
 	little := littleOf(m.reserveOf(m.settings.GetMaxStateBytes()))
 	if s.of != inBytes || largest == nil || largest.held[inBytes] > little {
@@ -136,7 +136,7 @@ func (m *Machine) isKeptBeyondQuota(id uint64, s shortage) bool {
 
 // usedFor returns how many jobs or bytes of the state count against a party. In a nearly full state
 // that excludes the finished jobs of the largest owner, unless the party is that owner.
-func (m *Machine) usedFor(who party, of measure) int64 {
+func (m *machine) usedFor(who party, of measure) int64 {
 	used, most := m.bytes, m.settings.GetMaxStateBytes()
 	if of == inJobs {
 		used, most = int64(m.jobs.Len()), m.settings.GetMaxJobs()
@@ -173,10 +173,9 @@ func (e *Evictions) count(state logv1.State, nowMs int64) {
 	}
 }
 
-// Evictions returns those of all queues.
-func (m *Machine) Evictions() Evictions { return m.evictions }
+func (m *machine) Evictions() Evictions { return m.evictions }
 
-func (m *Machine) evict(id uint64) (work int) {
+func (m *machine) evict(id uint64) (work int) {
 	rec, _ := m.jobs.Look(id, m.looked.Room())
 	m.evictions.count(rec.Job.State, m.wall)
 	m.liveQueue(rec.Job.Queue).evictions.count(rec.Job.State, m.wall)

@@ -35,7 +35,7 @@ func lapsesOf(tree *btree.BTreeG[lapse], worker string) (list []lapse) {
 }
 
 // exclude notes in an edit of a job that the worker failed or lost it. It counts from when the job is pending again.
-func (m *Machine) exclude(rec *jobRec, worker string) {
+func (m *machine) exclude(rec *jobRec, worker string) {
 	m.lastExcluded++
 	list := make([]*logv1.ExclusionRecord, 0, len(rec.Exclusions)+1)
 	for _, x := range rec.Exclusions {
@@ -50,7 +50,7 @@ func (m *Machine) exclude(rec *jobRec, worker string) {
 }
 
 // liftOldest keeps the worker within its bound.
-func (m *Machine) liftOldest(worker string) {
+func (m *machine) liftOldest(worker string) {
 	list := lapsesOf(m.excluded, worker)
 	if len(list) <= mostExclusions {
 		return
@@ -71,7 +71,7 @@ func (m *Machine) liftOldest(worker string) {
 }
 
 // renewExclusions makes every exclusion of the job count from now: it becomes pending.
-func (m *Machine) renewExclusions(rec *jobRec) {
+func (m *machine) renewExclusions(rec *jobRec) {
 	if len(rec.Exclusions) == 0 {
 		return
 	}
@@ -83,7 +83,7 @@ func (m *Machine) renewExclusions(rec *jobRec) {
 	rec.Exclusions = list
 }
 
-func (m *Machine) stampExclusions(rec *jobRec) {
+func (m *machine) stampExclusions(rec *jobRec) {
 	for _, x := range rec.Exclusions {
 		if x.GetUntilMs() > m.wall {
 			m.exclEnds.Set(stamp{x.GetUntilMs(), rec.Job.Id})
@@ -91,14 +91,14 @@ func (m *Machine) stampExclusions(rec *jobRec) {
 	}
 }
 
-func (m *Machine) unstampExclusions(rec *jobRec) {
+func (m *machine) unstampExclusions(rec *jobRec) {
 	for _, x := range rec.Exclusions {
 		m.exclEnds.Delete(stamp{x.GetUntilMs(), rec.Job.Id})
 	}
 }
 
 // dropExclusions forgets all of a job that becomes final; rec is an edit.
-func (m *Machine) dropExclusions(rec *jobRec) {
+func (m *machine) dropExclusions(rec *jobRec) {
 	for _, x := range rec.Exclusions {
 		m.excluded.Delete(lapse{x.GetWorker(), x.GetAge(), rec.Job.Id})
 	}
@@ -106,7 +106,7 @@ func (m *Machine) dropExclusions(rec *jobRec) {
 }
 
 // excludedFrom lists the jobs that this worker must not get now, at most 100.
-func (m *Machine) excludedFrom(s *session) (out []JobID) {
+func (m *machine) excludedFrom(s *session) (out []JobID) {
 	if m.excluded.Len() == 0 {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (m *Machine) excludedFrom(s *session) (out []JobID) {
 }
 
 // excludes: the worker's exclusion from this job has not run out.
-func (m *Machine) excludes(rec *jobRec, worker string) bool {
+func (m *machine) excludes(rec *jobRec, worker string) bool {
 	for _, x := range rec.Exclusions {
 		if x.GetWorker() == worker {
 			return x.GetUntilMs() > m.wall
@@ -131,7 +131,7 @@ func (m *Machine) excludes(rec *jobRec, worker string) bool {
 
 // othersServe reports whether a job's exclusions apply, because another worker could run it. Before
 // format version 9, that is any live worker with a lane for it that neither drains nor is excluded.
-func (m *Machine) othersServe(rec *jobRec) bool {
+func (m *machine) othersServe(rec *jobRec) bool {
 	scopes := m.board.ScopesFor(rec.Job.Queue, rec.Job.User, rec.Job.Kind)
 	if m.rules >= formatBounds {
 		return anyCouldRun(m.servers, scopes, rec.Job, func(s *session) bool {
@@ -159,7 +159,7 @@ func (m *Machine) othersServe(rec *jobRec) bool {
 // isAwaited reports whether a pending job with exclusions should wait for a worker that could run it.
 // A worker with room for the job gets graceMs to claim it. That is a better test than its heartbeats,
 // which are far apart, and which an idle worker need not send.
-func (m *Machine) isAwaited(s *session, use *workerUse, rec *jobRec) bool {
+func (m *machine) isAwaited(s *session, use *workerUse, rec *jobRec) bool {
 	j, uses, hasRoom := rec.Job, usesOf(rec.Job), false
 	for i, l := range s.lanes {
 		hasRoom = hasRoom || lineFor(l.GetChain(), j.Queue) >= 0 && s.hasSlot(use, uint32(i)) && s.fits(use, uint32(i), &uses)
@@ -181,7 +181,7 @@ func (m *Machine) isAwaited(s *session, use *workerUse, rec *jobRec) bool {
 
 // reviewExcluded has the leader look at the lanes of excluded workers once a second: the workers that
 // their jobs wait for may have become unresponsive.
-func (m *Machine) reviewExcluded(leaseBefore int64) {
+func (m *machine) reviewExcluded(leaseBefore int64) {
 	if m.exclEnds.Len() == 0 || leaseBefore/reviewMillis == m.lease/reviewMillis || !m.batch.handsOut || m.rules < formatBounds {
 		return
 	}

@@ -7,7 +7,10 @@ import (
 
 // ClaimStartsHold reports whether the next claim in a queue makes an earlier job hold a limit,
 // instead of getting the job that is first.
-func (m *Machine) ClaimStartsHold(queue string) bool {
+//
+//go:noinline
+func (handle *Machine) ClaimStartsHold(queue string) bool {
+	m := handle.impl.(*machine)
 	pick, found := m.choose(scheduler.Offer{Chain: []string{queue}}, nil, 0)
 	if !found {
 		return false
@@ -17,16 +20,25 @@ func (m *Machine) ClaimStartsHold(queue string) bool {
 }
 
 // LimitFollowUps leaves the next log entry only this much work for follow-ups, as a backlog would.
-func (m *Machine) LimitFollowUps(work int) { m.batch.followed = maxFollowUpWork - work }
+//
+//go:noinline
+func (m *Machine) LimitFollowUps(work int) { m.impl.(*machine).batch.followed = maxFollowUpWork - work }
 
 // HasFollowUps reports whether follow-ups are left.
-func (m *Machine) HasFollowUps() bool { return m.hasFollowUps() }
+//
+//go:noinline
+func (m *Machine) HasFollowUps() bool { return m.impl.(*machine).hasFollowUps() }
 
 // CheckpointsStored includes those that follow-ups have yet to delete.
-func (m *Machine) CheckpointsStored() int { return m.checkpoints.Len() }
+//
+//go:noinline
+func (m *Machine) CheckpointsStored() int { return m.impl.(*machine).checkpoints.Len() }
 
 // StoppedByHolds returns those of the jobs that a hold on a limit stops, according to the board.
-func (m *Machine) StoppedByHolds(jobs []*logv1.Job) (stopped []JobID) {
+//
+//go:noinline
+func (handle *Machine) StoppedByHolds(jobs []*logv1.Job) (stopped []JobID) {
+	m := handle.impl.(*machine)
 	for _, j := range jobs {
 		if job := boardJob(j); m.board.IsHeld(&job) {
 			stopped = append(stopped, job.ID)

@@ -13,7 +13,7 @@ import (
 
 // finish ends a claim by its worker's word. It is idempotent by fence: the same whole outcome again gets the same answer, whichever
 // session asks, as long as the job is kept and has not ended mostEarlier further claims.
-func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
+func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 	res := r.result
 	if res.Refusal = checkFinish(f); res.Refusal != nil {
 		return
@@ -73,7 +73,7 @@ var emptySuccessHash = func() digest {
 }()
 
 // outcomeHash tells a repeated finish from another one. The slice must not be changed.
-func (m *Machine) outcomeHash(f *logv1.Finish) []byte {
+func (m *machine) outcomeHash(f *logv1.Finish) []byte {
 	if s := f.GetSuccess(); s != nil && len(s.GetResult()) == 0 && wire.IsKnown(s) {
 		return emptySuccessHash[:]
 	}
@@ -86,7 +86,7 @@ func (m *Machine) outcomeHash(f *logv1.Finish) []byte {
 	return hash[:]
 }
 
-func (m *Machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult) {
+func (m *machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult) {
 	id, ok := m.finishes.get(fence)
 	if ok {
 		rec, _ := m.jobs.Find(id)
@@ -101,7 +101,7 @@ func (m *Machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult
 }
 
 // retireFinish makes room for the finish of the claim that begins. rec is an edit that is not stored yet.
-func (m *Machine) retireFinish(rec *jobRec) {
+func (m *machine) retireFinish(rec *jobRec) {
 	last := rec.Finish
 	rec.Finish = nil
 	if m.batch.rules < 6 {
@@ -117,7 +117,7 @@ func (m *Machine) retireFinish(rec *jobRec) {
 }
 
 // outcome moves the job of a claim that just ended.
-func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
+func (m *machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 	j := rec.Job
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Success:
@@ -169,7 +169,7 @@ type ending struct {
 }
 
 // again follows a failed or lost run, which is charged already: another attempt after the delay, or the final state.
-func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
+func (m *machine) again(old, rec *jobRec, delay int64, how ending) {
 	j := rec.Job
 	if how.never || j.Charged >= m.limitsOf(j).maxAttempts() {
 		m.note(rec, how.last, 0)
@@ -193,14 +193,14 @@ func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
 	m.liftOldest(worker)
 }
 
-func (m *Machine) retryAt(old, rec *jobRec, due int64) {
+func (m *machine) retryAt(old, rec *jobRec, due int64) {
 	if m.schedule(old, rec, due); rec.Job.State == scheduled { // else it was superseded
 		m.jobEvent(JobRetry, rec.Job)
 	}
 }
 
 // endCancelled is the end of the claim of a job that was cancelled while it ran.
-func (m *Machine) endCancelled(old *jobRec, kind logv1.StepKind) {
+func (m *machine) endCancelled(old *jobRec, kind logv1.StepKind) {
 	rec := old.Edit()
 	m.note(rec, kind, 0)
 	m.put(old, rec)
@@ -208,13 +208,13 @@ func (m *Machine) endCancelled(old *jobRec, kind logv1.StepKind) {
 }
 
 // claimEvent tells how a claim ended; state is the job's after it.
-func (m *Machine) claimEvent(kind EventKind, fence uint64, c claim, j *logv1.Job, s logv1.State) {
+func (m *machine) claimEvent(kind EventKind, fence uint64, c claim, j *logv1.Job, s logv1.State) {
 	m.event(Event{Kind: kind, Job: JobID(c.job), Queue: j.Queue, User: j.User, State: s, Fence: Fence(fence), Session: SessionID(c.session),
 		Worker: j.Worker, Lane: c.lane, Schedule: j.Schedule})
 }
 
 // release gives jobs back: pending at once in their old place, not charged, nobody excluded.
-func (m *Machine) release(r *logv1.Release, res *logv1.Result) {
+func (m *machine) release(r *logv1.Release, res *logv1.Result) {
 	if res.Refusal = checkFences(r.GetFences()); res.Refusal != nil {
 		return
 	}
@@ -234,7 +234,7 @@ func (m *Machine) release(r *logv1.Release, res *logv1.Result) {
 }
 
 // giveBack releases one live claim.
-func (m *Machine) giveBack(fence uint64) logv1.ClaimStatus {
+func (m *machine) giveBack(fence uint64) logv1.ClaimStatus {
 	c, _ := m.claims.Get(fence)
 	old := m.claimed(c)
 	m.drop(fence, c, old.Job)
@@ -251,7 +251,7 @@ func (m *Machine) giveBack(fence uint64) logv1.ClaimStatus {
 
 // backoff is the wait after the failure that is charged last: first x factor^(charged-1), at most the most. It stops at the most, or
 // after as many steps as the attempts, and cannot overflow: the most is below 2^53 and the factor below 2^20, so the quotient goes first.
-func (m *Machine) backoff(j *logv1.Job) int64 {
+func (m *machine) backoff(j *logv1.Job) int64 {
 	l := m.limitsOf(j)
 	delay, factor, most := l.firstBackoff(), int64(pick(l, factorField)), l.maxBackoff()
 	for i := int32(1); i < j.Charged && delay < most && i < 1024; i++ {

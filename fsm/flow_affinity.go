@@ -59,7 +59,7 @@ func (f *facts) waitEnds(timers []int64, lane uint32, queue string) int64 {
 }
 
 // prefer returns the job that a lane of a warm worker takes when it is another job's turn.
-func (m *Machine) prefer(o scheduler.Offer, w *warmth, lane uint32, cold *choice) choice {
+func (m *machine) prefer(o scheduler.Offer, w *warmth, lane uint32, cold *choice) choice {
 	queue := cold.Job.Queue
 	if !m.mayPass(w, affinityOf(&cold.Job), queue) {
 		return *cold
@@ -82,7 +82,7 @@ func (m *Machine) prefer(o scheduler.Offer, w *warmth, lane uint32, cold *choice
 
 // overdue returns the job of a cold one's line that has been overdue longest, among those that the
 // offer can take and that are not warm.
-func (m *Machine) overdue(o *scheduler.Offer, w *warmth, cold *choice) (c choice, found bool) {
+func (m *machine) overdue(o *scheduler.Offer, w *warmth, cold *choice) (c choice, found bool) {
 	latest, looks := m.lease-m.affinityWait(cold.Job.Queue), 0
 	c = *cold
 	c.forced = true
@@ -105,7 +105,7 @@ func (m *Machine) overdue(o *scheduler.Offer, w *warmth, cold *choice) (c choice
 }
 
 // warmer returns the warm job that may pass a cold one.
-func (m *Machine) warmer(o scheduler.Offer, w *warmth, cold *choice) (choice, bool) {
+func (m *machine) warmer(o scheduler.Offer, w *warmth, cold *choice) (choice, bool) {
 	o.Chain, o.Only = []string{cold.Line}, &scheduler.Narrowing{Affinities: w.Affinities}
 	warm, found := m.fairChoice(o)
 	if !found {
@@ -157,7 +157,7 @@ func (f *facts) warmthAfter(w *warmth, s *session, lane uint32, c *choice) *warm
 func (s *session) keepsWarm() int { return max(int(s.warm), 1) }
 
 // setWarmth stores what a live worker has loaded; nil: nothing.
-func (m *Machine) setWarmth(session uint64, w *warmth) {
+func (m *machine) setWarmth(session uint64, w *warmth) {
 	live := m.live[session]
 	if !slices.Equal(live.warmth.GetAffinities(), w.GetAffinities()) {
 		for _, affinity := range live.warmth.GetAffinities() {
@@ -174,8 +174,7 @@ func (m *Machine) setWarmth(session uint64, w *warmth) {
 	}
 }
 
-// WarmFor visits the live workers that are warm for an affinity, until visit returns false.
-func (m *Machine) WarmFor(affinity string, visit func(SessionID) bool) {
+func (m *machine) WarmFor(affinity string, visit func(SessionID) bool) {
 	m.warmWorkers.Ascend(warmWorker{affinity: affinity}, func(w warmWorker) bool {
 		return w.affinity == affinity && visit(SessionID(w.session))
 	})

@@ -32,7 +32,7 @@ type choice struct {
 }
 
 // choose returns the job for the offer of a lane. It changes nothing.
-func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, bool) {
+func (m *machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, bool) {
 	c, found := m.fairChoice(o)
 	if found && w != nil {
 		return m.prefer(o, w, lane, &c), true
@@ -44,7 +44,7 @@ func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, boo
 // Turns alone would give most of a cost rate to whoever has the costliest jobs. That other user's job
 // then competes by its own turn with the jobs without this limit, which would otherwise wait until
 // the accounts are level. It can overtake each of its user's own such jobs once.
-func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
+func (m *machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
 	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil {
 		return c, found
 	}
@@ -76,7 +76,7 @@ func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
 }
 
 // leastUsed returns a pick's job, or that of the user of its queue with the lowest account under its scarce limit.
-func (m *Machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job {
+func (m *machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job {
 	if !m.sharesLimit(p, o.OnlyUser) {
 		return p.Job
 	}
@@ -93,7 +93,7 @@ func (m *Machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job 
 }
 
 // isDueBefore reports whether a line that is not fifo serves one user before another.
-func (m *Machine) isDueBefore(line, user, other string) bool {
+func (m *machine) isDueBefore(line, user, other string) bool {
 	t, order := turnsOf{m}, 0
 	if m.modeOf(line) == logv1.Mode_MODE_SHARE {
 		order = cmp.Compare(t.Account(scheduler.Line{Name: line}, user), t.Account(scheduler.Line{Name: line}, other))
@@ -102,14 +102,14 @@ func (m *Machine) isDueBefore(line, user, other string) bool {
 }
 
 // sharesLimit reports whether a pick counts in the accounts of its limit per cluster.
-func (m *Machine) sharesLimit(p *scheduler.Pick, onlyUser bool) bool {
+func (m *machine) sharesLimit(p *scheduler.Pick, onlyUser bool) bool {
 	limit := namedBy(&p.Job).limits[scheduler.PerCluster]
 	return limit != "" && !onlyUser && m.isScarce(limit) && m.modeOf(p.Line) != logv1.Mode_MODE_FIFO
 }
 
 // chargeAccounts charges the accounts for a claim of j, and returns what its gates are to be charged.
 // nil: flow control does not concern the claim. aheadMs is as beginRun returns it.
-func (m *Machine) chargeAccounts(pick *choice, j *logv1.Job, mode logv1.Mode, onlyUser bool) (c *logv1.Charges, aheadMs int64) {
+func (m *machine) chargeAccounts(pick *choice, j *logv1.Job, mode logv1.Mode, onlyUser bool) (c *logv1.Charges, aheadMs int64) {
 	shares := mode == logv1.Mode_MODE_SHARE && !onlyUser
 	if !shares && !isLimited(j) {
 		return nil, 0
@@ -147,7 +147,7 @@ func (f *facts) costsOf(n named, cost int64) []int64 {
 }
 
 // chargeGates takes a start and the costs for a claim that is already counted as running.
-func (m *Machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
+func (m *machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
 	for per, id := range namedIn(j).gates(j.User) {
 		m.updateGate(id, func(g *gate) {
 			if g.spend(1, c.Costs[per]); g.Whole && m.rules >= formatBounds {
@@ -163,7 +163,7 @@ func (m *Machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
 }
 
 // releaseCharges frees the gates of a claim that ends, and settles its accounts.
-func (m *Machine) releaseCharges(c *logv1.Charges, j *logv1.Job) {
+func (m *machine) releaseCharges(c *logv1.Charges, j *logv1.Job) {
 	if isLimited(j) {
 		m.countLimited(j, gateUse{running: -1})
 		for _, id := range namedIn(j).gates(j.User) {
@@ -174,7 +174,7 @@ func (m *Machine) releaseCharges(c *logv1.Charges, j *logv1.Job) {
 }
 
 // settleAccounts charges the accounts for a claim that ends now. It changes c.
-func (m *Machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
+func (m *machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 	if c.Line != "" {
 		m.chargeRun(c, j.User, now, true)
 	}
@@ -185,7 +185,7 @@ func (m *Machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 
 // takeReport applies what a finish says about the limits of its live claim: the actual cost, and a
 // pause. It returns when that pause ends, or 0 without a pause.
-func (m *Machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUntil int64) {
+func (m *machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUntil int64) {
 	n, before := namedIn(j), c.charges.GetCosts()
 	if f.Cost != nil {
 		c.charges = proto.CloneOf(c.charges)

@@ -57,7 +57,7 @@ func pauserOf(by string, job uint64) *pauser {
 }
 
 // pauseGate sets the end of a pause, in the name of the command's sender.
-func (m *Machine) pauseGate(g *gate, until int64, job uint64) {
+func (m *machine) pauseGate(g *gate, until int64, job uint64) {
 	if g.paused = until; m.batch.rules >= formatBounds {
 		g.pauser = pauserOf(m.batch.by, job)
 	}
@@ -126,7 +126,7 @@ func (f *facts) refilled(stored *gate, now int64) *gate {
 }
 
 // updateGate refills a gate, applies a change (nil: none), and then opens, closes or forgets it.
-func (m *Machine) updateGate(id gateID, change func(*gate)) {
+func (m *machine) updateGate(id gateID, change func(*gate)) {
 	live := m.gateLive[id]
 	old, g := live.rec, m.refilled(live.rec, m.wall)
 	if change != nil {
@@ -153,7 +153,7 @@ func (m *Machine) updateGate(id gateID, change func(*gate)) {
 	m.replaceGate(live, g)
 }
 
-func (m *Machine) replaceGate(live *gateLive, g *gate) {
+func (m *machine) replaceGate(live *gateLive, g *gate) {
 	if live.rec.due != 0 {
 		m.gateDues.Delete(live.rec)
 	}
@@ -163,7 +163,7 @@ func (m *Machine) replaceGate(live *gateLive, g *gate) {
 	m.gates.Set(g)
 }
 
-func (m *Machine) setGate(id gateID, closed bool) {
+func (m *machine) setGate(id gateID, closed bool) {
 	m.board.SetGate(id, closed)
 	if closed {
 		m.shutGates++
@@ -176,7 +176,7 @@ func (m *Machine) setGate(id gateID, closed bool) {
 }
 
 // makeGate adds an open gate with full buckets, unless it exists.
-func (m *Machine) makeGate(id gateID, by string) {
+func (m *machine) makeGate(id gateID, by string) {
 	if m.gateLive[id] == nil {
 		id.User, id.Key = strings.Clone(id.User), strings.Clone(id.Key)
 		g := m.refilled(&gate{gateID: id, by: keyName(by)}, m.wall)
@@ -187,7 +187,7 @@ func (m *Machine) makeGate(id gateID, by string) {
 }
 
 // enlistGate builds the derived parts of a gate. A whole gate comes before the others of its limit.
-func (m *Machine) enlistGate(g *gate) {
+func (m *machine) enlistGate(g *gate) {
 	m.gateLive[g.gateID] = &gateLive{rec: g}
 	if g.Whole {
 		m.limitLive[g.Limit] = newLimitLive()
@@ -204,7 +204,7 @@ func (m *Machine) enlistGate(g *gate) {
 }
 
 // dropGate forgets a gate without jobs. A whole gate goes after the others of its limit.
-func (m *Machine) dropGate(g *gate) {
+func (m *machine) dropGate(g *gate) {
 	if m.board.IsClosed(g.gateID) {
 		m.setGate(g.gateID, false)
 	}
@@ -233,7 +233,7 @@ func (l *ledger) countGate(g *gate, by int64) {
 func (f *facts) trackedKeys() int64 { return int64(f.gates.Len() - f.limitDefs.Len()) }
 
 // runGateTimers opens or forgets the gates that are due, and continues to apply changed numbers.
-func (m *Machine) runGateTimers() {
+func (m *machine) runGateTimers() {
 	if m.limitDefs.Len() == 0 {
 		return
 	}
@@ -244,7 +244,7 @@ func (m *Machine) runGateTimers() {
 }
 
 // renumberGates applies a limit's numbers to its stale gates, as far as the batch's budget allows.
-func (m *Machine) renumberGates(name string) {
+func (m *machine) renumberGates(name string) {
 	def, _ := m.limitDefs.Get(name)
 	next := &logv1.LimitRecord{Name: name, Settings: def.GetSettings()}
 	var ids []gateID
@@ -267,7 +267,7 @@ func (m *Machine) renumberGates(name string) {
 }
 
 // closesStale applies changed numbers to the gates of a pick, and reports whether that closed one.
-func (m *Machine) closesStale(j *scheduler.Job) bool {
+func (m *machine) closesStale(j *scheduler.Job) bool {
 	if m.staleLimits.Len() == 0 {
 		return false
 	}
@@ -278,7 +278,7 @@ func (m *Machine) closesStale(j *scheduler.Job) bool {
 }
 
 // isAdmitted reports whether all gates of a job are open.
-func (m *Machine) isAdmitted(j *scheduler.Job) bool {
+func (m *machine) isAdmitted(j *scheduler.Job) bool {
 	for _, id := range namedBy(j).gates(j.User) {
 		if m.board.IsClosed(id) {
 			return false
@@ -288,7 +288,7 @@ func (m *Machine) isAdmitted(j *scheduler.Job) bool {
 }
 
 // shiftGates moves the times of all gates back with the wall clock, so that no wait gets longer.
-func (m *Machine) shiftGates(by int64) {
+func (m *machine) shiftGates(by int64) {
 	shift := func(at *int64) {
 		if *at != 0 && *at != far {
 			*at = max(*at-by, min(m.wall, 1))

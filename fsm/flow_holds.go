@@ -69,7 +69,7 @@ func (f *facts) holdsOn(j *scheduler.Job) (list []limitHold) {
 
 func heldGate(h *scheduler.Hold) gateID { return gateID{Limit: h.Limit, User: h.User, Key: h.Key} }
 
-func (m *Machine) widerGate(h *scheduler.Hold) *gate {
+func (m *machine) widerGate(h *scheduler.Hold) *gate {
 	if m.settingsOfLimit(h.For).GetPer() == perUser {
 		return m.gateLive[gateID{Limit: h.For, User: h.User}].rec
 	}
@@ -77,7 +77,7 @@ func (m *Machine) widerGate(h *scheduler.Hold) *gate {
 }
 
 // wouldClose reports whether a start with this cost would leave a limit of a user closed.
-func (m *Machine) wouldClose(h *scheduler.Hold, cost int64) bool {
+func (m *machine) wouldClose(h *scheduler.Hold, cost int64) bool {
 	switch {
 	case h.Limit != "":
 		live := m.gateLive[heldGate(h)]
@@ -92,7 +92,7 @@ func (m *Machine) wouldClose(h *scheduler.Hold, cost int64) bool {
 }
 
 // awaitedBy returns the closed limit of a job that is next wider than the held one; empty: there is none.
-func (m *Machine) awaitedBy(h *scheduler.Hold, j *scheduler.Job) string {
+func (m *machine) awaitedBy(h *scheduler.Hold, j *scheduler.Job) string {
 	n := namedBy(j)
 	if name := n.limits[scheduler.PerUser]; name != "" && name != h.Limit && m.board.IsClosed(gateID{Limit: name, User: j.User}) {
 		return name
@@ -104,7 +104,7 @@ func (m *Machine) awaitedBy(h *scheduler.Hold, j *scheduler.Job) string {
 }
 
 // mayHoldLimit reports whether a hold could start a job, and would keep no earlier one from starting.
-func (m *Machine) mayHoldLimit(h *scheduler.Hold, job *scheduler.Job) bool {
+func (m *machine) mayHoldLimit(h *scheduler.Hold, job *scheduler.Job) bool {
 	if m.holdAfter(m.queueLive[job.Queue].rec) == 0 || !m.board.Stands(job.ID) || m.board.IsHeld(job) || !m.isServed(job) {
 		return false
 	}
@@ -122,7 +122,7 @@ func (m *Machine) mayHoldLimit(h *scheduler.Hold, job *scheduler.Job) bool {
 }
 
 // isServed reports whether a job's queue is not paused, and a responsive worker could run it.
-func (m *Machine) isServed(job *scheduler.Job) bool {
+func (m *machine) isServed(job *scheduler.Job) bool {
 	rec, _ := m.jobs.FindActive(uint64(job.ID))
 	j := rec.Job
 	return !m.liveQueue(j.Queue).rec.GetPaused() &&
@@ -131,7 +131,7 @@ func (m *Machine) isServed(job *scheduler.Job) bool {
 
 // holdsAgainst returns the records as they are after a claim has picked a job. If one of them stops
 // it, the claim must pick again. It changes nothing.
-func (m *Machine) holdsAgainst(pick *choice) (list []limitHold) {
+func (m *machine) holdsAgainst(pick *choice) (list []limitHold) {
 	if m.shutGates == 0 || m.rules < formatBounds || m.limitDefs.Len() == 0 || pick.bypass == logv1.Bypass_BYPASS_HOLD {
 		return nil
 	}
@@ -175,7 +175,7 @@ func compareJobs(a, b scheduler.Job) int {
 }
 
 // passing returns the record of a hold after a later job with this cost has asked to pass a job.
-func (m *Machine) passing(id scheduler.Hold, j *scheduler.Job, cost int64) limitHold {
+func (m *machine) passing(id scheduler.Hold, j *scheduler.Job, cost int64) limitHold {
 	h, known := m.limitHolds.Get(limitHold{Hold: id})
 	if !known {
 		h = limitHold{Hold: id, seen: m.wall}
@@ -193,12 +193,12 @@ func (m *Machine) passing(id scheduler.Hold, j *scheduler.Job, cost int64) limit
 	return h
 }
 
-func (m *Machine) holdLength(h *limitHold, j *scheduler.Job) int64 {
+func (m *machine) holdLength(h *limitHold, j *scheduler.Job) int64 {
 	return m.holdAfter(m.liveQueue(j.Queue).rec) << h.doublings
 }
 
 // holdsLimitInstead reports whether an earlier job now holds a limit that a pick would close.
-func (m *Machine) holdsLimitInstead(pick *choice) (stopped bool) {
+func (m *machine) holdsLimitInstead(pick *choice) (stopped bool) {
 	for _, h := range m.holdsAgainst(pick) {
 		m.storeLimitHold(h)
 		stopped = h.stops
@@ -207,7 +207,7 @@ func (m *Machine) holdsLimitInstead(pick *choice) (stopped bool) {
 }
 
 // storeLimitHold stores a record, or deletes it if it has no job, and sets its timer.
-func (m *Machine) storeLimitHold(h limitHold) {
+func (m *machine) storeLimitHold(h limitHold) {
 	old, _ := m.limitHolds.Delete(h)
 	m.limitHoldDues.Delete(old)
 	if h.due = h.ends; h.stops {
@@ -234,7 +234,7 @@ func (m *Machine) storeLimitHold(h limitHold) {
 
 // untilRoom returns how long the held limit's buckets take to admit both the stopped job and the
 // holder, or far if time will not help.
-func (m *Machine) untilRoom(h *limitHold) int64 {
+func (m *machine) untilRoom(h *limitHold) int64 {
 	if h.Limit == "" {
 		return far
 	}
@@ -246,7 +246,7 @@ func (m *Machine) untilRoom(h *limitHold) int64 {
 }
 
 // reviewLimitHold ends a hold that is over, and lets jobs start if it no longer needs to stop them.
-func (m *Machine) reviewLimitHold(h limitHold) {
+func (m *machine) reviewLimitHold(h limitHold) {
 	if h.ends <= m.lease {
 		rec, _ := m.jobs.FindActive(h.job)
 		job := boardJob(rec.Job)
@@ -261,14 +261,14 @@ func (m *Machine) reviewLimitHold(h limitHold) {
 }
 
 // keepsStopping reports whether a hold still has a reason to stop later jobs.
-func (m *Machine) keepsStopping(h *limitHold) bool {
+func (m *machine) keepsStopping(h *limitHold) bool {
 	rec, _ := m.jobs.FindActive(h.job)
 	job := boardJob(rec.Job)
 	return m.wouldClose(&h.Hold, h.cost) && m.mayHoldLimit(&h.Hold, &job)
 }
 
 // reviewLimitHolds is for a claim that has ended.
-func (m *Machine) reviewLimitHolds(j *logv1.Job) {
+func (m *machine) reviewLimitHolds(j *logv1.Job) {
 	job := boardJob(j)
 	for _, h := range m.holdsOn(&job) {
 		if h.stops {
@@ -279,7 +279,7 @@ func (m *Machine) reviewLimitHolds(j *logv1.Job) {
 
 // handOnLimitHolds ends the holds of a job that has left the board. The next job with the same two
 // limits inherits the record, so that it need not be passed first.
-func (m *Machine) handOnLimitHolds(j *logv1.Job) {
+func (m *machine) handOnLimitHolds(j *logv1.Job) {
 	job := boardJob(j)
 	for _, h := range m.holdsOn(&job) {
 		if h.job != j.Id {
@@ -296,7 +296,7 @@ func (m *Machine) handOnLimitHolds(j *logv1.Job) {
 }
 
 // dropLimitHolds is for a wall clock that was set back, which leaves their times without meaning.
-func (m *Machine) dropLimitHolds() {
+func (m *machine) dropLimitHolds() {
 	for _, h := range m.limitHolds.Items() {
 		m.storeLimitHold(limitHold{Hold: h.Hold})
 	}

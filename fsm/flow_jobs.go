@@ -82,7 +82,7 @@ type naming struct {
 }
 
 // namingIn starts with the limits of a queue.
-func (m *Machine) namingIn(queue string) naming {
+func (m *machine) namingIn(queue string) naming {
 	n := naming{facts: &m.facts, queue: queue}
 	q, _ := m.queues.Get(queue)
 	for _, entry := range SplitLimits(q.GetSettings().GetLimits().GetLimitedBy()) { // checked when they were set
@@ -134,7 +134,7 @@ func perName(per logv1.LimitPer) string {
 
 // withLimits returns a job's options with limited_by as it is stored: checked, and with the limits of
 // its queue. For a retry by hand, those replace what the job had in their place.
-func (m *Machine) withLimits(own *logv1.Limits, queue string, key *logv1.ApiKey, retry bool) (*logv1.Limits, *logv1.Refusal) {
+func (m *machine) withLimits(own *logv1.Limits, queue string, key *logv1.ApiKey, retry bool) (*logv1.Limits, *logv1.Refusal) {
 	asks := own != nil && own.LimitedBy != nil
 	if !asks && m.limitDefs.Len() == 0 {
 		return own, nil
@@ -159,7 +159,7 @@ func (m *Machine) withLimits(own *logv1.Limits, queue string, key *logv1.ApiKey,
 }
 
 // checkQueueLimits checks the limits that a command gives a queue.
-func (m *Machine) checkQueueLimits(c *logv1.SetQueue) *logv1.Refusal {
+func (m *machine) checkQueueLimits(c *logv1.SetQueue) *logv1.Refusal {
 	n := naming{facts: &m.facts, queue: c.GetName()}
 	return n.add(c.GetSettings().GetLimits().GetLimitedBy(), nil, false)
 }
@@ -195,7 +195,7 @@ func tally[K comparable](counts map[K]int64, key K, by int64) int64 {
 }
 
 // demandLimits sets the options, the shape and the new gates of a demand for a job with these options.
-func (m *Machine) demandLimits(d *demand, kind string, memory uint64, limits *logv1.Limits) {
+func (m *machine) demandLimits(d *demand, kind string, memory uint64, limits *logv1.Limits) {
 	d.kind, d.limits, d.shape = kind, limits, askedShape(memory, limits)
 	if d.shape.limits == "" {
 		return
@@ -216,7 +216,7 @@ func (d *demand) backlog() (keyBacklog, bool) {
 }
 
 // roomForKeys checks the keys of a demand whose shape is settled.
-func (m *Machine) roomForKeys(d *demand) *logv1.Refusal {
+func (m *machine) roomForKeys(d *demand) *logv1.Refusal {
 	planned := d.plan.keyUse()
 	for _, id := range d.gates {
 		held := m.limitLive[id.Limit].keys[id.User] + planned.keys[gateID{Limit: id.Limit, User: id.User}]
@@ -273,7 +273,7 @@ func (d *flowDerived) countLimited(j *logv1.Job, by gateUse) {
 }
 
 // enterLimits counts a new job with limits, and leaveLimits one that has settled.
-func (m *Machine) enterLimits(j *logv1.Job) {
+func (m *machine) enterLimits(j *logv1.Job) {
 	for _, id := range namedIn(j).gates(j.User) {
 		m.makeGate(id, j.By)
 	}
@@ -281,14 +281,14 @@ func (m *Machine) enterLimits(j *logv1.Job) {
 	m.updateOwnGates(j, 1)
 }
 
-func (m *Machine) leaveLimits(j *logv1.Job) {
+func (m *machine) leaveLimits(j *logv1.Job) {
 	m.countLimited(j, gateUse{jobs: -1})
 	m.updateOwnGates(j, 0)
 }
 
 // updateOwnGates updates the gates of a job's user and key that have this many jobs: the timer that
 // forgets a gate runs only while it has none.
-func (m *Machine) updateOwnGates(j *logv1.Job, jobs int64) {
+func (m *machine) updateOwnGates(j *logv1.Job, jobs int64) {
 	for _, id := range namedIn(j).gates(j.User) {
 		if !id.Whole && m.gateLive[id].jobs == jobs {
 			m.updateGate(id, nil)

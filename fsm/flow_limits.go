@@ -66,7 +66,7 @@ func (f *facts) numbersOf(id gateID) *logv1.LimitNumbers {
 	return n
 }
 
-func (m *Machine) storeLimit(def *logv1.LimitRecord) {
+func (m *machine) storeLimit(def *logv1.LimitRecord) {
 	m.limitDefs.Set(def.GetName(), def)
 	if def.Stale != nil {
 		m.staleLimits.Insert(def.GetName())
@@ -76,7 +76,7 @@ func (m *Machine) storeLimit(def *logv1.LimitRecord) {
 }
 
 // setLimit changes the settings that are present. New numbers apply at once, and end no claim.
-func (m *Machine) setLimit(c *logv1.SetLimit, res *logv1.Result) {
+func (m *machine) setLimit(c *logv1.SetLimit, res *logv1.Result) {
 	name, s := c.GetName(), c.GetSettings()
 	if res.Refusal = firstOf(checkLimitName(name), m.checkLimitSettings(s)); res.Refusal != nil {
 		return
@@ -113,7 +113,7 @@ func (m *Machine) setLimit(c *logv1.SetLimit, res *logv1.Result) {
 	res.Value = &logv1.Result_Limit{Limit: next}
 }
 
-func (m *Machine) setOverride(c *logv1.SetLimit, res *logv1.Result) {
+func (m *machine) setOverride(c *logv1.SetLimit, res *logv1.Result) {
 	name, target, numbers := c.GetName(), c.GetTarget(), c.GetSettings().GetNumbers()
 	if res.Refusal = m.checkTarget(name, target, false); res.Refusal != nil {
 		return
@@ -134,7 +134,7 @@ func (m *Machine) setOverride(c *logv1.SetLimit, res *logv1.Result) {
 	res.Value = &logv1.Result_Limit{Limit: &logv1.LimitSettings{Numbers: o.GetNumbers()}}
 }
 
-func (m *Machine) applyOverride(name string, target *logv1.LimitTarget) {
+func (m *machine) applyOverride(name string, target *logv1.LimitTarget) {
 	if id := targetGate(name, target); m.settingsOfLimit(name).GetPer() == perKey && id.Key == "" {
 		m.renumberFrom(name, target)
 	} else if m.gateLive[id] != nil {
@@ -143,7 +143,7 @@ func (m *Machine) applyOverride(name string, target *logv1.LimitTarget) {
 }
 
 // renumberFrom marks the gates of a limit from one on as stale, and begins to update them.
-func (m *Machine) renumberFrom(name string, from *logv1.LimitTarget) {
+func (m *machine) renumberFrom(name string, from *logv1.LimitTarget) {
 	def, _ := m.limitDefs.Get(name)
 	if def.Stale == nil || compareGates(targetGate(name, from), targetGate(name, def.Stale)) < 0 {
 		m.storeLimit(&logv1.LimitRecord{Name: name, Settings: def.GetSettings(), Stale: from})
@@ -151,7 +151,7 @@ func (m *Machine) renumberFrom(name string, from *logv1.LimitTarget) {
 	m.renumberGates(name)
 }
 
-func (m *Machine) deleteLimit(c *logv1.DeleteLimit, res *logv1.Result) {
+func (m *machine) deleteLimit(c *logv1.DeleteLimit, res *logv1.Result) {
 	name, target := c.GetName(), c.GetTarget()
 	if res.Refusal = m.checkTarget(name, target, false); res.Refusal != nil {
 		return
@@ -168,7 +168,7 @@ func (m *Machine) deleteLimit(c *logv1.DeleteLimit, res *logv1.Result) {
 }
 
 // checkUnused refuses a limit that an unfinished job, a queue or a schedule names.
-func (m *Machine) checkUnused(name string) (refusal *logv1.Refusal) {
+func (m *machine) checkUnused(name string) (refusal *logv1.Refusal) {
 	inUse := func(by, which string, l *logv1.Limits) bool {
 		if namesLimit(l, name) {
 			refusal = refuse(logv1.Reason_REASON_LIMIT_IN_USE, "limit", name, by, which)
@@ -190,7 +190,7 @@ func (m *Machine) checkUnused(name string) (refusal *logv1.Refusal) {
 }
 
 // dropLimit forgets a limit that nothing names, with its gates, overrides and accounts.
-func (m *Machine) dropLimit(name string) {
+func (m *machine) dropLimit(name string) {
 	for _, g := range slices.Backward(following(m.gates, &gate{gateID: wholeGate(name)}, func(g *gate) bool { return g.Limit == name })) {
 		m.dropGate(g)
 	}
@@ -202,7 +202,7 @@ func (m *Machine) dropLimit(name string) {
 	m.staleLimits.Delete(name)
 }
 
-func (m *Machine) pauseLimit(c *logv1.PauseLimit, res *logv1.Result) {
+func (m *machine) pauseLimit(c *logv1.PauseLimit, res *logv1.Result) {
 	id, length := targetGate(c.GetName(), c.GetTarget()), c.GetForMs()
 	if res.Refusal = firstOf(m.checkTarget(id.Limit, c.GetTarget(), true), within("for_ms", &length, 0, mostMillis)); res.Refusal != nil {
 		return
@@ -217,7 +217,7 @@ func (m *Machine) pauseLimit(c *logv1.PauseLimit, res *logv1.Result) {
 	m.record("pause_limit", append(aboutLimit(id.Limit, c.GetTarget(), nil), "for_ms", decimal(length))...)
 }
 
-func (m *Machine) resumeLimit(c *logv1.ResumeLimit, res *logv1.Result) {
+func (m *machine) resumeLimit(c *logv1.ResumeLimit, res *logv1.Result) {
 	id := targetGate(c.GetName(), c.GetTarget())
 	if res.Refusal = m.checkTarget(id.Limit, c.GetTarget(), true); res.Refusal != nil {
 		return
@@ -259,7 +259,7 @@ func unknownLimit(name string) *logv1.Refusal {
 }
 
 // checkTarget refuses an unknown limit, or a target that it cannot have. exact asks for a single gate.
-func (m *Machine) checkTarget(name string, t *logv1.LimitTarget, exact bool) *logv1.Refusal {
+func (m *machine) checkTarget(name string, t *logv1.LimitTarget, exact bool) *logv1.Refusal {
 	if refusal := checkLimitName(name); refusal != nil {
 		return refusal
 	}
@@ -288,7 +288,7 @@ func checkLimitKey(field, key string) *logv1.Refusal {
 	return checkText(field, key, 0, MaxLimitKeyBytes)
 }
 
-func (m *Machine) checkLimitSettings(s *logv1.LimitSettings) *logv1.Refusal {
+func (m *machine) checkLimitSettings(s *logv1.LimitSettings) *logv1.Refusal {
 	if s == nil {
 		return nil
 	}

@@ -19,14 +19,14 @@ func overtakenJobLess(a, b overtakenJob) bool {
 }
 
 // stampOvertaken keeps the first time that a pending job was overtaken.
-func (m *Machine) stampOvertaken(id JobID) {
+func (m *machine) stampOvertaken(id JobID) {
 	if m.rules >= formatBounds && !has(m.overtaken, uint64(id)) {
 		m.overtaken.Set(uint64(id), m.lease)
 		m.enlistOvertaken(uint64(id), m.lease)
 	}
 }
 
-func (m *Machine) enlistOvertaken(id uint64, at int64) {
+func (m *machine) enlistOvertaken(id uint64, at int64) {
 	if rec, ok := m.jobs.FindActive(id); ok { // else the snapshot is corrupt, which the invariants report
 		m.overtakenOrder.Set(overtakenJob{rec.Job.Queue, stamp{at, id}})
 		m.overtakenOrder.Set(overtakenJob{scheduler.Any, stamp{at, id}})
@@ -34,7 +34,7 @@ func (m *Machine) enlistOvertaken(id uint64, at int64) {
 }
 
 // forgetOvertaken is for a job that is no longer pending.
-func (m *Machine) forgetOvertaken(j *logv1.Job) {
+func (m *machine) forgetOvertaken(j *logv1.Job) {
 	if at, stamped := m.overtaken.Delete(j.Id); stamped {
 		m.overtakenOrder.Delete(overtakenJob{j.Queue, stamp{at, j.Id}})
 		m.overtakenOrder.Delete(overtakenJob{scheduler.Any, stamp{at, j.Id}})

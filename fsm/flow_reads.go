@@ -77,8 +77,7 @@ type UserShare struct {
 // maxStateLooks is how many users or keys of a limit one read looks at.
 const maxStateLooks = 10_000
 
-// LimitStatuses lists all limits by name. Balances are as of nowMs, or of the machine's clock if that is later.
-func (m *Machine) LimitStatuses(nowMs int64) (list []LimitStatus) {
+func (m *machine) LimitStatuses(nowMs int64) (list []LimitStatus) {
 	for _, name := range m.limitDefs.Keys() {
 		s, _ := m.LimitStatus(name, nowMs)
 		list = append(list, s)
@@ -86,8 +85,7 @@ func (m *Machine) LimitStatuses(nowMs int64) (list []LimitStatus) {
 	return list
 }
 
-// LimitStatus returns one limit, as LimitStatuses does.
-func (m *Machine) LimitStatus(name string, nowMs int64) (LimitStatus, bool) {
+func (m *machine) LimitStatus(name string, nowMs int64) (LimitStatus, bool) {
 	live := m.gateLive[wholeGate(name)]
 	if live == nil {
 		return LimitStatus{}, false
@@ -97,7 +95,7 @@ func (m *Machine) LimitStatus(name string, nowMs int64) (LimitStatus, bool) {
 		TotalStarts: live.rec.totalStarts, TotalCost: live.rec.totalCost}, true
 }
 
-func (m *Machine) limitState(live *gateLive, nowMs int64) LimitState {
+func (m *machine) limitState(live *gateLive, nowMs int64) LimitState {
 	g := m.refilled(live.rec, max(nowMs, m.wall))
 	s := LimitState{Target: targetOf(g.gateID), Numbers: &logv1.LimitNumbers{Rate: g.starts.rate(), CostRate: g.cost.rate()},
 		Running: live.running, Pending: live.pending, Starts: g.starts.units, Cost: g.cost.units, Open: !g.isShut(live.running), Paused: g.paused > g.filled}
@@ -129,8 +127,7 @@ func keepFirst[T any](list []T, item T, n int, compare func(a, b T) int) []T {
 	return list[:min(len(list), n)]
 }
 
-// LimitUsers lists the n users of a limit with the most pending jobs. It looks at each of its users once.
-func (m *Machine) LimitUsers(name string, n int) (list []LimitUser) {
+func (m *machine) LimitUsers(name string, n int) (list []LimitUser) {
 	l := m.limitLive[name]
 	if l == nil || n <= 0 {
 		return nil
@@ -164,9 +161,7 @@ func scanTargets[T any](tree *btree.BTreeG[T], pivot func(gateID) T, idOf func(T
 	}
 }
 
-// LimitStates lists at most n users or keys of a limit: closed ones first, then by pending jobs. A target restricts them to one user
-// or key, and visible to some users; both may be nil.
-func (m *Machine) LimitStates(name string, target *logv1.LimitTarget, visible func(user string) bool, n int, nowMs int64) (list []LimitState) {
+func (m *machine) LimitStates(name string, target *logv1.LimitTarget, visible func(user string) bool, n int, nowMs int64) (list []LimitState) {
 	var first []*gateLive
 	order := func(a, b *gateLive) int {
 		if a.rec.closed != b.rec.closed {
@@ -185,16 +180,14 @@ func (m *Machine) LimitStates(name string, target *logv1.LimitTarget, visible fu
 	return list
 }
 
-// LimitOverrides lists at most n overrides of a limit by user and key, selected as in LimitStates. The messages must not be changed.
-func (m *Machine) LimitOverrides(name string, target *logv1.LimitTarget, visible func(user string) bool, n int) (list []*logv1.OverrideRecord) {
+func (m *machine) LimitOverrides(name string, target *logv1.LimitTarget, visible func(user string) bool, n int) (list []*logv1.OverrideRecord) {
 	scanTargets(m.overrides, func(id gateID) *override { return &override{Limit: name, Target: targetOf(id)} },
 		func(o *override) gateID { return targetGate(o.Limit, o.Target) }, name, target, visible,
 		func(o *override) bool { list = append(list, o); return len(list) < n })
 	return list[:min(len(list), max(n, 0))]
 }
 
-// LimitsOfKey returns the limits that can apply to the jobs of a stored API key: those that it may name, and those of its queues.
-func (m *Machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool {
+func (m *machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool {
 	names := map[string]bool{}
 	for _, def := range m.limitDefs.Values() {
 		queues := def.GetSettings().GetQueues().GetNames()
@@ -213,20 +206,17 @@ func (m *Machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool {
 	return names
 }
 
-// Shares lists the n users of a line with the largest actual shares, and counts all. A line in another mode has none.
-func (m *Machine) Shares(line string, n int) (list []UserShare, users int64) {
+func (m *machine) Shares(line string, n int) (list []UserShare, users int64) {
 	return m.rankShares(line, m.loadsOfLine(line), n)
 }
 
-// SharesLater is Shares in two steps. It only copies counts, and must run alone, like Insight. The
-// function that it returns does the rest, and may run beside Apply.
-func (m *Machine) SharesLater(line string, n int) func() (list []UserShare, users int64) {
+func (m *machine) SharesLater(line string, n int) func() (list []UserShare, users int64) {
 	loads, reader := m.loadsOfLine(line), m.Insight().reader()
 	return func() ([]UserShare, int64) { return reader.rankShares(line, loads, n) }
 }
 
 // loadsOfLine returns the counts of a line with the mode share, in no particular order.
-func (m *Machine) loadsOfLine(line string) (loads []userLoad) {
+func (m *machine) loadsOfLine(line string) (loads []userLoad) {
 	if m.modeOf(line) != logv1.Mode_MODE_SHARE {
 		return nil
 	}
@@ -240,7 +230,7 @@ func (m *Machine) loadsOfLine(line string) (loads []userLoad) {
 }
 
 // rankShares reads only facts.
-func (m *Machine) rankShares(line string, loads []userLoad, n int) (list []UserShare, users int64) {
+func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserShare, users int64) {
 	if len(loads) == 0 {
 		return nil, 0
 	}

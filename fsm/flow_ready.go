@@ -20,7 +20,7 @@ const (
 
 // gatherOpened adds to Ready, for each gate that the batch opened, the queues in which jobs wait for
 // it. They share the number of jobs that it admits.
-func (m *Machine) gatherOpened() {
+func (m *machine) gatherOpened() {
 	slices.SortFunc(m.batch.opened, compareGates)
 	for _, id := range slices.Compact(m.batch.opened) {
 		live := m.gateLive[id]
@@ -44,7 +44,7 @@ func (m *Machine) gatherOpened() {
 }
 
 // admits returns about how many jobs an open gate admits now, at least one.
-func (m *Machine) admits(live *gateLive) int64 {
+func (m *machine) admits(live *gateLive) int64 {
 	g, n := live.rec, live.pending
 	if g.maxRunning > 0 {
 		n = min(n, g.maxRunning-live.running)
@@ -62,7 +62,7 @@ func (m *Machine) admits(live *gateLive) int64 {
 
 // queuesByTurn lists the open queues in which jobs wait for a limit, starting with the one that had it
 // longest ago.
-func (m *Machine) queuesByTurn(limit string) (names []string) {
+func (m *machine) queuesByTurn(limit string) (names []string) {
 	var lines []lineState
 	for queue := range m.limitLive[limit].pending { // sorted below
 		if !m.queueLive[queue].closed {
@@ -77,7 +77,7 @@ func (m *Machine) queuesByTurn(limit string) (names []string) {
 }
 
 // gatesFreedBy lists the closed gates that the end of a claim of this job would open.
-func (m *Machine) gatesFreedBy(j *logv1.Job) (list []gateID) {
+func (m *machine) gatesFreedBy(j *logv1.Job) (list []gateID) {
 	for _, id := range namedIn(j).gates(j.User) {
 		if live := m.gateLive[id]; live.rec.closed && !m.refilled(live.rec, m.wall).isShut(live.running-1) {
 			list = append(list, id)
@@ -86,10 +86,7 @@ func (m *Machine) gatesFreedBy(j *logv1.Job) (list []gateID) {
 	return list
 }
 
-// DueOpenings lists the whole limits with pending jobs that a batch at this time would open. The
-// queue that had a limit last is left out, unless it is the only one: its workers may be busy rather
-// than parked, and must not always lose to parked ones, nor always win.
-func (m *Machine) DueOpenings(nowMs int64) (list []Opening) {
+func (m *machine) DueOpenings(nowMs int64) (list []Opening) {
 	looks := 0
 	m.gateDues.Scan(func(g *gate) bool {
 		if looks++; g.due > nowMs || looks > maxDueLooks {
@@ -106,8 +103,7 @@ func (m *Machine) DueOpenings(nowMs int64) (list []Opening) {
 	return list
 }
 
-// IsLimited reports whether a new job would have to wait for a limit.
-func (m *Machine) IsLimited(n *logv1.NewJob) bool {
+func (m *machine) IsLimited(n *logv1.NewJob) bool {
 	if m.shutGates == 0 || m.limitDefs.Len() == 0 {
 		return false
 	}

@@ -77,7 +77,7 @@ func (t turnsOf) Account(line scheduler.Line, user string) int64 {
 	return a.used + a.pending
 }
 
-func (m *Machine) storeAccount(a account) {
+func (m *machine) storeAccount(a account) {
 	a.used = min(max(a.used, 0), far)
 	m.accounts.Set(a)
 	m.board.Charged(a.line, a.user, a.used+a.pending)
@@ -95,7 +95,7 @@ func (f *facts) weighted(user string, amount int64) int64 {
 }
 
 // startsWaiting lifts the accounts of a user whose job is about to be their only pending one in its queue.
-func (m *Machine) startsWaiting(q *queueLive, j *logv1.Job) {
+func (m *machine) startsWaiting(q *queueLive, j *logv1.Job) {
 	if q.rec.GetSettings().GetMode() != logv1.Mode_MODE_SHARE && m.settings.GetDefaultMode() != logv1.Mode_MODE_SHARE {
 		return
 	}
@@ -115,7 +115,7 @@ func (m *Machine) startsWaiting(q *queueLive, j *logv1.Job) {
 // beginRun charges a claim to the account of its line. A pick that went ahead of its turn leaves the
 // floor alone, because users with lower accounts still wait. It returns how far the account was above
 // the floor, in milliseconds.
-func (m *Machine) beginRun(c *logv1.Charges, name, user string, inTurn bool) int64 {
+func (m *machine) beginRun(c *logv1.Charges, name, user string, inTurn bool) int64 {
 	l := m.stateOf(scheduler.Line{Name: name})
 	a, _ := m.accountOf(l.line, user)
 	a.used = max(a.used, l.floor-a.pending)
@@ -131,7 +131,7 @@ func (m *Machine) beginRun(c *logv1.Charges, name, user string, inTurn bool) int
 }
 
 // chargeRun charges the run time of a claim up to now, at a heartbeat or at its end. It changes c.
-func (m *Machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool) {
+func (m *machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool) {
 	l := m.stateOf(scheduler.Line{Name: c.Line})
 	a, _ := m.accountOf(l.line, user)
 	if ends {
@@ -186,7 +186,7 @@ func (a *account) recentMs(now int64) int64 {
 }
 
 // isScarce reports whether the users of a limit per cluster go by their accounts under it.
-func (m *Machine) isScarce(limit string) bool {
+func (m *machine) isScarce(limit string) bool {
 	g := m.gateLive[wholeGate(limit)].rec
 	return g.closed || g.changed != 0 && m.wall-g.changed < scarceMs
 }
@@ -204,7 +204,7 @@ func (g *gate) micros(starts, cost, runMs int64) int64 {
 // scarceFloor returns the floor of a scarce limit's line. From format version 9 it also rises while
 // the limit stands open and unused, as if its users had shared that time. Otherwise, while workers are
 // the bottleneck, a user could wait almost forever for one with small jobs to catch up.
-func (m *Machine) scarceFloor(line scheduler.Line) int64 {
+func (m *machine) scarceFloor(line scheduler.Line) int64 {
 	g, floor := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line).floor
 	if m.rules < formatBounds {
 		return floor
@@ -215,7 +215,7 @@ func (m *Machine) scarceFloor(line scheduler.Line) int64 {
 
 // chargeScarce charges a claim to its user's account under a scarce limit. An account may trail the
 // floor by one burst, so that the lift does not swallow refunds.
-func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
+func (m *machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
 	g, l := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line)
 	a, known := m.accountOf(line, user)
 	l.floor = m.scarceFloor(line)
@@ -236,7 +236,7 @@ func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user strin
 }
 
 // correctScarce replaces that charge by one for the claim's actual cost and run time.
-func (m *Machine) correctScarce(c *logv1.Charges, line scheduler.Line, user string, now int64) {
+func (m *machine) correctScarce(c *logv1.Charges, line scheduler.Line, user string, now int64) {
 	a, known := m.accountOf(line, user)
 	runMs := int64(firstEstimateMs)
 	switch {
@@ -254,7 +254,7 @@ func (m *Machine) correctScarce(c *logv1.Charges, line scheduler.Line, user stri
 }
 
 // dropLines forgets some lines with their accounts. It looks at every account, unless there is no such line.
-func (m *Machine) dropLines(drops func(scheduler.Line) bool) {
+func (m *machine) dropLines(drops func(scheduler.Line) bool) {
 	found := false
 	for _, l := range m.lines.Items() {
 		if drops(l.line) {
@@ -278,7 +278,7 @@ func (m *Machine) dropLines(drops func(scheduler.Line) bool) {
 	}
 }
 
-func (m *Machine) dropAccounts(user string) {
+func (m *machine) dropAccounts(user string) {
 	for _, a := range following(m.accounts, account{user: user}, func(a account) bool { return a.user == user }) {
 		m.accounts.Delete(a)
 	}

@@ -134,7 +134,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 }
 
 // rebuildFlow makes what is derived of limits and warm workers. Sessions are there, and jobs come later.
-func (m *Machine) rebuildFlow() (err error) {
+func (m *machine) rebuildFlow() (err error) {
 	for _, def := range m.limitDefs.Values() {
 		if def.Stale != nil {
 			m.staleLimits.Insert(def.GetName())
@@ -165,7 +165,7 @@ func (m *Machine) rebuildFlow() (err error) {
 }
 
 // checkGatesOf refuses an unfinished job whose limits were not stored as withLimits returns them, or lack a gate.
-func (m *Machine) checkGatesOf(j *logv1.Job) error {
+func (m *machine) checkGatesOf(j *logv1.Job) error {
 	n, gates := namedIn(j), 0
 	for per, id := range n.gates(j.User) {
 		if gates++; m.gateLive[id] == nil || m.settingsOfLimit(id.Limit).GetPer() != perCluster+logv1.LimitPer(per) {

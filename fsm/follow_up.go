@@ -38,16 +38,16 @@ type followUp struct {
 	by          string // who cancelled the batch
 }
 
-func (m *Machine) pushFollowUp(f followUp) {
+func (m *machine) pushFollowUp(f followUp) {
 	last, _, _ := m.followUps.Max()
 	m.followUps.Load(last+1, f)
 	m.bytes += followUpBytes
 }
 
-func (m *Machine) hasFollowUps() bool { return m.followUps.Len()+m.visits.Len() > 0 }
+func (m *machine) hasFollowUps() bool { return m.followUps.Len()+m.visits.Len() > 0 }
 
 // startFollowUps is called when a job settles.
-func (m *Machine) startFollowUps(j *logv1.Job) {
+func (m *machine) startFollowUps(j *logv1.Job) {
 	if m.rules >= RepairRules {
 		if j.Prerequisites != nil || j.Limits.GetBatch() != 0 || j.Lineage != nil || j.Resume != nil || m.dependents.Len() > 0 {
 			m.startVisits(j)
@@ -68,7 +68,7 @@ func (m *Machine) startFollowUps(j *logv1.Job) {
 }
 
 // runFollowUps processes follow-ups until the log entry reaches maxFollowUpWork.
-func (m *Machine) runFollowUps() {
+func (m *machine) runFollowUps() {
 	if m.visits.Len() > 0 {
 		m.runVisits()
 	}
@@ -91,7 +91,7 @@ func (m *Machine) runFollowUps() {
 }
 
 // visitNext visits one more dependent or member, and reports whether there was one.
-func (m *Machine) visitNext(f *followUp, unstored *recount) bool {
+func (m *machine) visitNext(f *followUp, unstored *recount) bool {
 	if f.membersFrom != 0 {
 		return m.visitMember(f)
 	}
@@ -112,7 +112,7 @@ func (m *Machine) visitNext(f *followUp, unstored *recount) bool {
 type recount struct{ old, rec *jobRec }
 
 // storeRecount must be called before anything but deliver reads a job.
-func (m *Machine) storeRecount(r *recount) {
+func (m *machine) storeRecount(r *recount) {
 	if r.rec != nil {
 		m.put(r.old, r.rec)
 		*r = recount{}
@@ -121,7 +121,7 @@ func (m *Machine) storeRecount(r *recount) {
 
 // deliver tells a dependent the outcome of one prerequisite. A dependent that has finished keeps
 // counting, so that a cancelled batch shows what became of its members.
-func (m *Machine) deliver(r *recount, dependent, prerequisite uint64, outcome logv1.State) {
+func (m *machine) deliver(r *recount, dependent, prerequisite uint64, outcome logv1.State) {
 	if r.rec == nil || r.rec.Job.Id != dependent {
 		m.storeRecount(r)
 		old, ok := m.jobs.Find(dependent)
@@ -163,7 +163,7 @@ func outcomeVerb(outcome logv1.State) string {
 }
 
 // visitMember cancels or releases one more member, and reports whether there was one.
-func (m *Machine) visitMember(f *followUp) bool {
+func (m *machine) visitMember(f *followUp) bool {
 	id, found := nextEdge(m.memberIndex, f.job, f.membersFrom)
 	if !found {
 		if !f.cancels {

@@ -33,7 +33,7 @@ func (f *facts) holdAfter(q *logv1.QueueRecord) int64 {
 }
 
 // holdOf returns the hold of a worker, or nil if it has none or the hold is about to end.
-func (m *Machine) holdOf(s *session, live *sessionLive) *hold {
+func (m *machine) holdOf(s *session, live *sessionLive) *hold {
 	if live.hold == nil || !m.mayHold(s, live, &live.hold.job) {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (m *Machine) holdOf(s *session, live *sessionLive) *hold {
 
 // mayHold reports whether the worker could take the job if it were idle. The queue's max_running is
 // left out: other users' jobs keep it reached, and would end the hold again and again.
-func (m *Machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool {
+func (m *machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool {
 	q := m.liveQueue(j.Queue)
 	if s.draining || m.isUnresponsive(s.id) || !m.board.Stands(j.ID) || q.rec.GetPaused() || m.holdAfter(q.rec) == 0 ||
 		m.userLive[j.User].closed || q.users[j.User].shut || slices.Contains(m.excludedFrom(s), j.ID) || m.limitEndsHold(j, m.holdAfter(q.rec)) {
@@ -57,7 +57,7 @@ func (m *Machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool 
 
 // limitEndsHold reports whether a job waits too long for a limit to keep other jobs from its room. A
 // busy limit per cluster closes after almost every claim, so a hold outlasts that for hold_after.
-func (m *Machine) limitEndsHold(j *scheduler.Job, holdAfter int64) bool {
+func (m *machine) limitEndsHold(j *scheduler.Job, holdAfter int64) bool {
 	for per, id := range namedBy(j).gates(j.User) {
 		if g := m.gateLive[id].rec; m.board.IsClosed(id) && (per != scheduler.PerCluster || g.paused > m.wall || m.wall-g.changed >= holdAfter) {
 			return true
@@ -85,7 +85,7 @@ func (h *hold) fits(o *scheduler.Offer, lane uint32) bool {
 }
 
 // startsHeld reports whether this lane can start the held job now.
-func (m *Machine) startsHeld(h *hold, o *scheduler.Offer, lane uint32) bool {
+func (m *machine) startsHeld(h *hold, o *scheduler.Offer, lane uint32) bool {
 	return h.fits(o, lane) && !m.queueLive[h.job.Queue].closed && m.isAdmitted(&h.job)
 }
 
@@ -96,7 +96,7 @@ func (h *hold) pick(chain []string) choice {
 
 // holdsInstead stamps the jobs that a claim would pass by starting its pick, and reports whether
 // the worker now holds room for one of them. The claim must then pick again.
-func (m *Machine) holdsInstead(s *session, live *sessionLive, lane uint32, pick *scheduler.Job) bool {
+func (m *machine) holdsInstead(s *session, live *sessionLive, lane uint32, pick *scheduler.Job) bool {
 	h := m.holdOf(s, live)
 	if h != nil && h.job.ID == pick.ID {
 		return false
@@ -131,7 +131,7 @@ func (m *Machine) holdsInstead(s *session, live *sessionLive, lane uint32, pick 
 }
 
 // passedIn returns the job of one lane that a claim in the same or another lane passes with its pick.
-func (m *Machine) passedIn(s *session, live *sessionLive, lane, claiming uint32, pick *scheduler.Job) (scheduler.Job, bool) {
+func (m *machine) passedIn(s *session, live *sessionLive, lane, claiming uint32, pick *scheduler.Job) (scheduler.Job, bool) {
 	taken, use := pick.Uses(), &live.workerUse
 	takesMemory := false
 	if lane != claiming {
@@ -153,19 +153,19 @@ func (m *Machine) passedIn(s *session, live *sessionLive, lane, claiming uint32,
 	return first.Job, lane == claiming || competes
 }
 
-func (m *Machine) isHeld(b bypass) bool {
+func (m *machine) isHeld(b bypass) bool {
 	s, live := m.sessions.Get(b.session)
 	return live && m.holdOf(s, m.live[s.id]) != nil
 }
 
-func (m *Machine) enlistHold(job uint64, b bypass) {
+func (m *machine) enlistHold(job uint64, b bypass) {
 	rec, _ := m.jobs.FindActive(job)
 	m.live[b.session].hold = &hold{job: boardJob(rec.Job), lane: b.lane}
 	m.holders.Insert(b.session)
 }
 
 // endHold ends the hold of a session, if it has one. The job keeps its stamp.
-func (m *Machine) endHold(session uint64) {
+func (m *machine) endHold(session uint64) {
 	live := m.live[session]
 	if live == nil || live.hold == nil {
 		return
@@ -179,7 +179,7 @@ func (m *Machine) endHold(session uint64) {
 }
 
 // forgetBypass is for a job that is no longer pending.
-func (m *Machine) forgetBypass(job uint64) {
+func (m *machine) forgetBypass(job uint64) {
 	if b, known := m.passed.Get(job); known {
 		m.endHold(b.session)
 		m.passed.Delete(job)
@@ -187,7 +187,7 @@ func (m *Machine) forgetBypass(job uint64) {
 }
 
 // reviewHolds ends the holds that mayHold no longer allows. It runs at the end of each batch.
-func (m *Machine) reviewHolds() {
+func (m *machine) reviewHolds() {
 	if m.holders.Len() == 0 {
 		return
 	}
@@ -208,8 +208,7 @@ type PassedJob struct {
 	Holder string
 }
 
-// Passed lists the passed jobs by ID, at most limit.
-func (m *Machine) Passed(limit int) (list []PassedJob) {
+func (m *machine) Passed(limit int) (list []PassedJob) {
 	m.passed.Scan(func(id uint64, b bypass) bool {
 		if len(list) == limit {
 			return false

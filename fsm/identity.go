@@ -13,7 +13,7 @@ import (
 const MaxRemovedNodes = 1024
 
 // nameCluster gives the cluster its identity, once. The same one again changes nothing: two leaders may have sent it.
-func (m *Machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
+func (m *machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
 	reserve := int64(n.GetReservePercent())
 	res.Refusal = firstOf(checkIdentity(n.GetId(), n.GetName()), checkAuth(n.GetAuth()), within("reserve_percent", &reserve, 0, MaxReservePercent))
 	if res.Refusal != nil {
@@ -46,7 +46,7 @@ func checkIdentity(id, name string) *logv1.Refusal {
 	return firstOf(checkText("id", id, 1, mostName), checkText("name", name, 1, mostName))
 }
 
-func (m *Machine) setNode(n *logv1.SetNode, res *logv1.Result) {
+func (m *machine) setNode(n *logv1.SetNode, res *logv1.Result) {
 	if res.Refusal = checkNode(n); res.Refusal != nil {
 		return
 	}
@@ -74,7 +74,7 @@ func checkNode(n *logv1.SetNode) *logv1.Refusal {
 }
 
 // forgetNode remembers also the id of a node that never had a record: it was a member of raft's configuration alone.
-func (m *Machine) forgetNode(id string, res *logv1.Result) {
+func (m *machine) forgetNode(id string, res *logv1.Result) {
 	if res.Refusal = checkText("id", id, 1, mostName); res.Refusal != nil {
 		return
 	}
@@ -110,12 +110,8 @@ func (c *check) checkIdentity() error {
 	return nil
 }
 
-// ClusterID is the identity of the cluster: a random id that no other has, and the name that its operator gave it. Both are empty until the first
-// leader whose cluster knows rules 5 has named it; they never change after that.
-func (m *Machine) ClusterID() (id, name string) { return m.clusterID, m.clusterName }
+func (m *machine) ClusterID() (id, name string) { return m.clusterID, m.clusterName }
 
-// Removed tells whether the node with this id was removed, and 1,024 others were not after it.
-func (m *Machine) Removed(id string) bool { return slices.Contains(m.removed, id) }
+func (m *machine) Removed(id string) bool { return slices.Contains(m.removed, id) }
 
-// RemovedNodes lists the ids of removed nodes, oldest first, at most 1,024. The list must not be changed.
-func (m *Machine) RemovedNodes() []string { return m.removed }
+func (m *machine) RemovedNodes() []string { return m.removed }

@@ -10,9 +10,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// CheckInvariants counts everything anew from the records and compares it with what is kept: I2, I4, I10, counts, board, indexes, bytes. It is
-// slow: its cost grows with the whole state.
-func (m *Machine) CheckInvariants() error {
+func (m *machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
 		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck(),
 		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex(), resume: newResumeCheck()}
@@ -27,7 +25,7 @@ func (m *Machine) CheckInvariants() error {
 }
 
 type check struct {
-	m         *Machine
+	m         *machine
 	claims    map[uint64]uint64 // job -> fence
 	queues    map[string]*queueLive
 	users     map[string]*userLive

@@ -10,7 +10,7 @@ import (
 
 // rebuildIsolation makes what is derived of bypasses, tracks and users' settings, and completes the
 // ledger. Sessions, jobs and claims are there.
-func (m *Machine) rebuildIsolation() (err error) {
+func (m *machine) rebuildIsolation() (err error) {
 	m.passed.Scan(func(id uint64, b bypass) bool {
 		rec, ok := m.jobs.FindActive(id)
 		s, live := m.sessions.Get(b.session)

@@ -8,7 +8,7 @@ import (
 )
 
 // rebuildKeys makes what is derived of API keys and audit records. The sessions come later.
-func (m *Machine) rebuildKeys() (err error) {
+func (m *machine) rebuildKeys() (err error) {
 	m.apiKeys.Scan(func(name string, k *logv1.ApiKey) bool {
 		if err = m.checkStoredKey(k); err == nil {
 			m.enlistKey(k)
@@ -20,7 +20,7 @@ func (m *Machine) rebuildKeys() (err error) {
 }
 
 // checkStoredKey before its secrets are in the index.
-func (m *Machine) checkStoredKey(k *logv1.ApiKey) error {
+func (m *machine) checkStoredKey(k *logv1.ApiKey) error {
 	if r := m.checkAPIKey(k); r != nil || len(k.GetRoles()) == 0 {
 		return fmt.Errorf("the API key %q has a value that none can have: %v", k.GetName(), r)
 	}

@@ -52,7 +52,7 @@ type jobRec = jobstore.Record
 const mostEarlier = 8
 
 // put stores the new record in place of the old one (nil: a new job), and keeps the counts, the bytes, the board and the due times.
-func (m *Machine) put(old, rec *jobRec) {
+func (m *machine) put(old, rec *jobRec) {
 	j, from := rec.Job, none
 	q := m.liveQueue(j.Queue)
 	m.recentQueue = q
@@ -84,7 +84,7 @@ func (m *Machine) put(old, rec *jobRec) {
 	m.jobs.Set(rec)
 }
 
-func (m *Machine) leaveState(from logv1.State, old *jobRec) {
+func (m *machine) leaveState(from logv1.State, old *jobRec) {
 	if (from == pending || from == scheduled) && old.Job.StartByMs != 0 {
 		m.deadlines.Delete(stamp{old.Job.StartByMs, old.Job.Id})
 	}
@@ -106,7 +106,7 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 	}
 }
 
-func (m *Machine) enterState(rec *jobRec) {
+func (m *machine) enterState(rec *jobRec) {
 	j := rec.Job
 	if j.StartByMs != 0 && (j.State == pending || j.State == scheduled) {
 		m.deadlines.Set(stamp{j.StartByMs, j.Id})
@@ -125,7 +125,7 @@ func (m *Machine) enterState(rec *jobRec) {
 }
 
 // timerOf returns the timer of a scheduled job and its timeline; nil: the job waits only for other jobs.
-func (m *Machine) timerOf(j *logv1.Job) (*timeline, stamp) {
+func (m *machine) timerOf(j *logv1.Job) (*timeline, stamp) {
 	if isDelayed(j) {
 		return &m.dues, stamp{j.DueMs, j.Id}
 	}
@@ -157,7 +157,7 @@ func boardJob(j *logv1.Job) scheduler.Job {
 }
 
 // pend makes a job pending. rec is an edit of old that is not stored yet.
-func (m *Machine) pend(old, rec *jobRec, newPlace bool) {
+func (m *machine) pend(old, rec *jobRec, newPlace bool) {
 	if isSuperseded(rec.Job) {
 		m.cancelSuperseded(old, rec)
 		return
@@ -176,7 +176,7 @@ func (m *Machine) pend(old, rec *jobRec, newPlace bool) {
 }
 
 // schedule makes a job wait for an instant.
-func (m *Machine) schedule(old, rec *jobRec, due int64) {
+func (m *machine) schedule(old, rec *jobRec, due int64) {
 	if isSuperseded(rec.Job) {
 		m.cancelSuperseded(old, rec)
 		return
@@ -187,7 +187,7 @@ func (m *Machine) schedule(old, rec *jobRec, due int64) {
 }
 
 // end makes a job final. What excluded workers from it is dropped. With no claim alive it settles at once.
-func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
+func (m *machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 	rec.Job.State, rec.Job.FinishedMs = s, m.wall
 	if rec.Job.Resume != nil {
 		m.endResume(rec.Job)
@@ -202,7 +202,7 @@ func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 }
 
 // settle is the moment when a job is final and its claim has ended: from now on it is history.
-func (m *Machine) settle(rec *jobRec) {
+func (m *machine) settle(rec *jobRec) {
 	j := rec.Job
 	if m.isKept(j) {
 		m.countKept(rec, 1)
@@ -226,7 +226,7 @@ func (m *Machine) settle(rec *jobRec) {
 }
 
 // addToHistory hands a settled job over to retention.
-func (m *Machine) addToHistory(rec *jobRec) {
+func (m *machine) addToHistory(rec *jobRec) {
 	j := rec.Job
 	m.owners.count(j, m.keptBytes(rec), 1)
 	m.history.Set(stamp{j.FinishedMs, j.Id})
@@ -236,7 +236,7 @@ func (m *Machine) addToHistory(rec *jobRec) {
 }
 
 // takeFromHistory is the inverse of addToHistory.
-func (m *Machine) takeFromHistory(rec *jobRec) {
+func (m *machine) takeFromHistory(rec *jobRec) {
 	j, q := rec.Job, m.liveQueue(rec.Job.Queue)
 	m.owners.count(j, m.keptBytes(rec), -1)
 	m.history.Delete(stamp{j.FinishedMs, j.Id})

@@ -10,14 +10,13 @@ import (
 // A command that an API key sent is judged by what the key may do at that log entry: package rpc looked before, but the key may have changed since.
 // Commands of others have no limits here. What a worker of a key gets is bound when it registers, see bind.go.
 
-// Judge says why a command of this sender would be refused, or nil. Of a command about many jobs each job is judged when it runs, not here.
-func (m *Machine) Judge(by string, c *logv1.Command) *logv1.Refusal {
+func (m *machine) Judge(by string, c *logv1.Command) *logv1.Refusal {
 	_, refusal := m.judge(by, c)
 	return refusal
 }
 
 // judge returns the key whose limits hold while the command runs; nil: it has none, like that of an operator.
-func (m *Machine) judge(by string, c *logv1.Command) (*logv1.ApiKey, *logv1.Refusal) {
+func (m *machine) judge(by string, c *logv1.Command) (*logv1.ApiKey, *logv1.Refusal) {
 	if !isKey(by) {
 		return nil, nil
 	}
@@ -40,7 +39,7 @@ func (m *Machine) judge(by string, c *logv1.Command) (*logv1.ApiKey, *logv1.Refu
 }
 
 // judgeLimits looks at what a command is about: a session, a job, a schedule.
-func (m *Machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal {
+func (m *machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Claim:
 		return m.ownsSession(k, op.Claim.GetSession())
@@ -110,7 +109,7 @@ var (
 
 // rolesFor returns the roles in the command's row, unless its content or the format version makes
 // an exception.
-func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
+func (m *machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Deregister:
 		if m.rules < formatFlow { // a client could not yet end its own session
@@ -217,7 +216,7 @@ func KeyCovers(k *logv1.ApiKey, queue, user, kind string) bool {
 }
 
 // mayTouch reports whether a key may change such a job or schedule. Before rules 8 only its user counted.
-func (m *Machine) mayTouch(k *logv1.ApiKey, queue, user, kind string) bool {
+func (m *machine) mayTouch(k *logv1.ApiKey, queue, user, kind string) bool {
 	if m.rules < 8 {
 		return ownsUser(k, user)
 	}
@@ -252,14 +251,14 @@ func outsidePrefix(k *logv1.ApiKey, field, name string) *logv1.Refusal {
 }
 
 // ownsSession: who else opened it may not use it, nor read its stored answers. One that is gone is for the command to tell.
-func (m *Machine) ownsSession(k *logv1.ApiKey, id uint64) *logv1.Refusal {
+func (m *machine) ownsSession(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 	if s, ok := m.sessions.Get(id); ok && s.by != k.GetName() {
 		return notYours(k, "session")
 	}
 	return nil
 }
 
-func (m *Machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
+func (m *machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 	rec, ok := m.jobs.Find(id)
 	if !ok { // the ID of a deleted job can still lead to its retry
 		rec, ok = m.current(id)
@@ -270,7 +269,7 @@ func (m *Machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 	return nil
 }
 
-func (m *Machine) ownsSchedule(k *logv1.ApiKey, name string) *logv1.Refusal {
+func (m *machine) ownsSchedule(k *logv1.ApiKey, name string) *logv1.Refusal {
 	if refusal := outsidePrefix(k, "schedule", name); refusal != nil {
 		return refusal
 	}
@@ -283,7 +282,7 @@ func (m *Machine) ownsSchedule(k *logv1.ApiKey, name string) *logv1.Refusal {
 }
 
 // mayRun judges a run by hand: it enqueues the template.
-func (m *Machine) mayRun(k *logv1.ApiKey, name string) *logv1.Refusal {
+func (m *machine) mayRun(k *logv1.ApiKey, name string) *logv1.Refusal {
 	refusal := m.ownsSchedule(k, name)
 	if rec, ok := m.schedules.Get(name); ok && refusal == nil {
 		return mayEnqueue(k, rec.def.GetTemplate())
@@ -320,7 +319,7 @@ func userOf(k *logv1.ApiKey, n *logv1.NewJob) string {
 }
 
 // asUser is the job with the user that its key stands for. The command stays as it is.
-func (m *Machine) asUser(n *logv1.NewJob) *logv1.NewJob {
+func (m *machine) asUser(n *logv1.NewJob) *logv1.NewJob {
 	k := m.batch.key
 	if k == nil || userOf(k, n) == n.GetUser() {
 		return n

@@ -38,7 +38,7 @@ type keeper [byAge]int64
 const maxInlineReleases = 4
 
 // isKept reports whether a job, once it has settled, is kept out of the history.
-func (m *Machine) isKept(j *logv1.Job) bool {
+func (m *machine) isKept(j *logv1.Job) bool {
 	if len(m.keptFor) > 0 && m.keptFor[j.Id] > 0 {
 		return true
 	}
@@ -59,7 +59,7 @@ func (m *Machine) isKept(j *logv1.Job) bool {
 
 // isKeptForUnfinishedBatch reports whether a caller may not delete a job. Other kept jobs can be
 // deleted, as they could before they were kept.
-func (m *Machine) isKeptForUnfinishedBatch(j *logv1.Job) bool {
+func (m *machine) isKeptForUnfinishedBatch(j *logv1.Job) bool {
 	if !m.isKeptForBatch(j) || m.rules < RepairRules {
 		return m.isKeptForBatch(j)
 	}
@@ -68,18 +68,18 @@ func (m *Machine) isKeptForUnfinishedBatch(j *logv1.Job) bool {
 }
 
 // keepsMembers reports whether a current job is a batch that has not begun to release its members.
-func (m *Machine) keepsMembers(j *logv1.Job) bool {
+func (m *machine) keepsMembers(j *logv1.Job) bool {
 	return j.Limits.GetOpen() && (!m.isSettled(j) || j.State != succeeded && m.rules >= RepairRules)
 }
 
 // keepsPrerequisites reports whether a current job keeps those in its option after.
-func (m *Machine) keepsPrerequisites(j *logv1.Job) bool {
+func (m *machine) keepsPrerequisites(j *logv1.Job) bool {
 	return len(j.Limits.GetAfter()) > 0 && m.rules >= RepairRules &&
 		(!m.isSettled(j) || j.State != succeeded && !j.Limits.GetCallback() || m.isQueued(originOf(j), releases))
 }
 
 // eachKeptBy calls keep with the origin of each job in after, and with each retry that j counts.
-func (m *Machine) eachKeptBy(j *logv1.Job, keep func(id uint64)) {
+func (m *machine) eachKeptBy(j *logv1.Job, keep func(id uint64)) {
 	for _, origin := range j.Limits.GetAfter() {
 		keep(origin)
 		if c, ok := m.countedRetries.Get(countedRetry{edge: edge{origin, originOf(j)}}); ok {
@@ -89,18 +89,18 @@ func (m *Machine) eachKeptBy(j *logv1.Job, keep func(id uint64)) {
 }
 
 // keepPrerequisites starts (by 1) or stops (by -1) keeping the jobs in a job's option after.
-func (m *Machine) keepPrerequisites(j *logv1.Job, by int64) {
+func (m *machine) keepPrerequisites(j *logv1.Job, by int64) {
 	m.eachKeptBy(j, func(id uint64) { m.keepFor(id, by) })
 }
 
-func (m *Machine) keepFor(id uint64, by int64) {
+func (m *machine) keepFor(id uint64, by int64) {
 	if n := tally(m.keptFor, id, by); n == 0 || n == by {
 		m.reshelveOrigin(id)
 	}
 }
 
 // reshelveOrigin is reshelve for a job and, if it is an origin, for the current job in its place.
-func (m *Machine) reshelveOrigin(id uint64) {
+func (m *machine) reshelveOrigin(id uint64) {
 	m.reshelve(id)
 	if current, retried := m.currents.Get(id); retried {
 		m.reshelve(current)
@@ -108,7 +108,7 @@ func (m *Machine) reshelveOrigin(id uint64) {
 }
 
 // reshelve moves a job between the history and the kept results, if it has settled and isKept has changed.
-func (m *Machine) reshelve(id uint64) {
+func (m *machine) reshelve(id uint64) {
 	rec, ok := m.jobs.FindFinal(id)
 	if !ok {
 		return
@@ -126,7 +126,7 @@ func (m *Machine) reshelve(id uint64) {
 }
 
 // reshelveLinked is reshelve for every job that another one may keep.
-func (m *Machine) reshelveLinked() {
+func (m *machine) reshelveLinked() {
 	for id := range m.keptFor { // each alone, so the order does not show
 		m.reshelveOrigin(id)
 	}
@@ -138,7 +138,7 @@ func (m *Machine) reshelveLinked() {
 	})
 }
 
-func (m *Machine) reshelveMember(batch, origin uint64) {
+func (m *machine) reshelveMember(batch, origin uint64) {
 	m.reshelveOrigin(origin)
 	if job := m.countedJob(edge{origin, batch}); job != origin {
 		m.reshelve(job)
@@ -146,7 +146,7 @@ func (m *Machine) reshelveMember(batch, origin uint64) {
 }
 
 // releaseMembers starts to release the members of a batch that has succeeded or was deleted.
-func (m *Machine) releaseMembers(batch uint64) {
+func (m *machine) releaseMembers(batch uint64) {
 	if _, keeps := m.keepsFrom[batch]; m.isQueued(batch, releasesMembers) || !keeps {
 		return
 	}
@@ -162,7 +162,7 @@ func contained[T any](tree *btree.BTreeG[T], item T) bool {
 	return ok
 }
 
-func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
+func (m *machine) isKeptForBatch(j *logv1.Job) bool {
 	batch := j.Limits.GetBatch()
 	if batch == 0 {
 		return false
@@ -171,12 +171,12 @@ func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
 	return keeps && originOf(j) >= from
 }
 
-func (m *Machine) keptBytes(rec *jobRec) int64 {
+func (m *machine) keptBytes(rec *jobRec) int64 {
 	return enqueuedBytes(rec) + int64(len(rec.Job.Result)+len(rec.Job.Error)) + m.kept[rec.Job.Id] + rec.Job.Resume.GetBytes()
 }
 
 // releaseKept moves a job that was kept into the history, unless it is kept for another reason too.
-func (m *Machine) releaseKept(rec *jobRec) {
+func (m *machine) releaseKept(rec *jobRec) {
 	if !m.isKept(rec.Job) {
 		m.countKept(rec, -1)
 		m.addToHistory(rec)
@@ -184,7 +184,7 @@ func (m *Machine) releaseKept(rec *jobRec) {
 }
 
 // countKept starts (by 1) or stops (by -1) keeping a settled job.
-func (m *Machine) countKept(rec *jobRec, by int64) {
+func (m *machine) countKept(rec *jobRec, by int64) {
 	j := rec.Job
 	finished := stamp{j.FinishedMs, j.Id}
 	if by > 0 {
@@ -211,7 +211,7 @@ func (m *Machine) countKept(rec *jobRec, by int64) {
 
 // nextKeptEviction is nextEviction for kept results. A user who keeps only a little loses them when
 // the state is full, and not already when others have crowded it.
-func (m *Machine) nextKeptEviction(of measure) (id uint64, atMillis int64, ok bool) {
+func (m *machine) nextKeptEviction(of measure) (id uint64, atMillis int64, ok bool) {
 	largest, any := m.keeperRanks[of].Max()
 	if !any {
 		return 0, 0, false
@@ -227,7 +227,7 @@ func (m *Machine) nextKeptEviction(of measure) (id uint64, atMillis int64, ok bo
 
 // keptBeyondAllowance returns the oldest kept job of a user who keeps more than their quota allows
 // them in unfinished jobs. It considers only the users who keep the most.
-func (m *Machine) keptBeyondAllowance() victim {
+func (m *machine) keptBeyondAllowance() victim {
 	best := noVictim
 	for of, ranks := range m.keeperRanks {
 		looks := 0
@@ -243,7 +243,7 @@ func (m *Machine) keptBeyondAllowance() victim {
 	return best
 }
 
-func (m *Machine) oldestKept(user string) victim {
+func (m *machine) oldestKept(user string) victim {
 	var oldest stamp
 	m.keptByUser.Ascend(keptResult{user: user}, func(r keptResult) bool {
 		oldest = r.stamp

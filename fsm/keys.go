@@ -38,7 +38,7 @@ func ValidKeyName(name string) bool {
 }
 
 // putKey makes a key or changes what it may do, and may give it another secret.
-func (m *Machine) putKey(p *logv1.PutKey, res *logv1.Result) {
+func (m *machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 	asked := p.GetKey()
 	if res.Refusal = firstOf(m.checkAPIKey(asked), checkSecret(p.GetSecret()), within("former_expires_ms", &p.FormerExpiresMs, 0, mostMillis)); res.Refusal != nil {
 		return
@@ -81,7 +81,7 @@ func (m *Machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 }
 
 // recordKey tells what a key may do now, and whether it got a secret. The session of a browser is none of an operator's acts.
-func (m *Machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
+func (m *machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 	switch {
 	case p.GetSecret().GetSession():
 	case len(p.GetKey().GetRoles()) == 0:
@@ -114,7 +114,7 @@ func (m *Machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 const revisionBits = 16
 
 // secretsAfter a PutKey: those that are valid, and the new one. Of too many the oldest goes.
-func (m *Machine) secretsAfter(old []*logv1.Secret, p *logv1.PutKey) ([]*logv1.Secret, *logv1.Refusal) {
+func (m *machine) secretsAfter(old []*logv1.Secret, p *logv1.PutKey) ([]*logv1.Secret, *logv1.Refusal) {
 	var list []*logv1.Secret
 	added := p.GetSecret()
 	for _, s := range old {
@@ -153,7 +153,7 @@ func (m *Machine) secretsAfter(old []*logv1.Secret, p *logv1.PutKey) ([]*logv1.S
 }
 
 // revokeKey ends a key with the sessions that it opened, or one of its secrets.
-func (m *Machine) revokeKey(r *logv1.RevokeKey, res *logv1.Result) {
+func (m *machine) revokeKey(r *logv1.RevokeKey, res *logv1.Result) {
 	old, known := m.apiKeys.Get(r.GetName())
 	if !known {
 		res.Refusal = refuse(logv1.Reason_REASON_UNKNOWN_KEY, "key", r.GetName())
@@ -176,7 +176,7 @@ func (m *Machine) revokeKey(r *logv1.RevokeKey, res *logv1.Result) {
 }
 
 // useKeys notes when keys were used last. It changes nothing else, and ignores keys that are gone.
-func (m *Machine) useKeys(u *logv1.UseKeys, res *logv1.Result) {
+func (m *machine) useKeys(u *logv1.UseKeys, res *logv1.Result) {
 	if n := len(u.GetUses()); n > MaxKeyUses {
 		res.Refusal = invalid("uses", decimal(int64(n)), "at most 1000")
 		return
@@ -192,7 +192,7 @@ func (m *Machine) useKeys(u *logv1.UseKeys, res *logv1.Result) {
 }
 
 // storeKey puts a key in the place of the old one; nil: there is none. It keeps what is derived, and ends the sessions of a key that is over.
-func (m *Machine) storeKey(old, next *logv1.ApiKey) {
+func (m *machine) storeKey(old, next *logv1.ApiKey) {
 	if old != nil {
 		m.bytes -= apiKeyBytes(old)
 		for _, s := range old.GetSecrets() {
@@ -213,12 +213,12 @@ func (m *Machine) storeKey(old, next *logv1.ApiKey) {
 	}
 }
 
-func (m *Machine) keyChanged(name string) {
+func (m *machine) keyChanged(name string) {
 	m.batch.out.KeysChanged, m.batch.out.ChangedKeys = true, append(m.batch.out.ChangedKeys, name)
 }
 
 // enlistKey builds the derived parts of a key.
-func (m *Machine) enlistKey(k *logv1.ApiKey) {
+func (m *machine) enlistKey(k *logv1.ApiKey) {
 	m.bytes += apiKeyBytes(k)
 	for _, s := range k.GetSecrets() {
 		m.secrets[digest(s.GetHash())] = k.GetName()
@@ -227,7 +227,7 @@ func (m *Machine) enlistKey(k *logv1.ApiKey) {
 }
 
 // apiKey is what is derived of a key, made if it is new.
-func (m *Machine) apiKey(name string) *apiKeyLive {
+func (m *machine) apiKey(name string) *apiKeyLive {
 	live := m.apiKeyLive[name]
 	if live == nil {
 		live = &apiKeyLive{}
@@ -237,7 +237,7 @@ func (m *Machine) apiKey(name string) *apiKeyLive {
 }
 
 // indexKey sets when something of a key ends next: itself, or one of its secrets. nil: the key is gone.
-func (m *Machine) indexKey(name string, k *logv1.ApiKey) {
+func (m *machine) indexKey(name string, k *logv1.ApiKey) {
 	live := m.apiKey(name)
 	if end := nextEnd(k, m.wall); end != live.end {
 		if live.end != 0 {
@@ -250,7 +250,7 @@ func (m *Machine) indexKey(name string, k *logv1.ApiKey) {
 	m.forgetKey(name, live)
 }
 
-func (m *Machine) forgetKey(name string, live *apiKeyLive) {
+func (m *machine) forgetKey(name string, live *apiKeyLive) {
 	if !has(m.apiKeys, name) && len(live.sessions) == 0 {
 		delete(m.apiKeyLive, name)
 	}
@@ -276,7 +276,7 @@ func isOver(expires, now int64) bool { return expires != 0 && expires <= now }
 
 // expireKeys ends the sessions of keys that expire. There is no bound for a batch: a key that is over must have no session after it. Secrets that
 // expired stay until the key changes, so a clock that was wrong for a moment ends none for good.
-func (m *Machine) expireKeys() {
+func (m *machine) expireKeys() {
 	for {
 		first, ok := m.apiKeyEnds.Min()
 		if !ok || first.at > m.wall {
@@ -292,7 +292,7 @@ func (m *Machine) expireKeys() {
 
 // endSessionsOf a key at once, or its workers alone: these register anew, and are bound by what the key is now. What they run is given back, and not
 // charged.
-func (m *Machine) endSessionsOf(key string, workers bool) {
+func (m *machine) endSessionsOf(key string, workers bool) {
 	live := m.apiKeyLive[key]
 	if live == nil {
 		return
@@ -311,7 +311,7 @@ func (m *Machine) endSessionsOf(key string, workers bool) {
 }
 
 // ownSession counts a live session of a key.
-func (m *Machine) ownSession(s *session) {
+func (m *machine) ownSession(s *session) {
 	if !isKey(s.by) {
 		return
 	}
@@ -322,7 +322,7 @@ func (m *Machine) ownSession(s *session) {
 }
 
 // disownSession is the opposite of ownSession.
-func (m *Machine) disownSession(s *session) {
+func (m *machine) disownSession(s *session) {
 	if !isKey(s.by) {
 		return
 	}
@@ -379,7 +379,7 @@ func apiKeyBytes(k *logv1.ApiKey) int64 {
 	return int64(n)
 }
 
-func (m *Machine) checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
+func (m *machine) checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	if !ValidKeyName(k.GetName()) {
 		return invalid("name", k.GetName(), "1 to 64 of a-z 0-9 . _ -")
 	}
@@ -407,7 +407,7 @@ func (m *Machine) checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 		checkText("group", k.GetGroup(), 0, mostName), m.checkPrefix(k), checkAllowPause(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
 }
 
-func (m *Machine) checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
+func (m *machine) checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
 	switch prefix := k.GetPrefix(); {
 	case prefix == "":
 	case !validPrefix(m.rules, prefix):
@@ -436,17 +436,14 @@ func checkAuth(a logv1.Auth) *logv1.Refusal {
 	return nil
 }
 
-// Key returns an API key, or nil. It may have ended: see KeyEnded. The message must not be changed.
-func (m *Machine) Key(name string) *logv1.ApiKey {
+func (m *machine) Key(name string) *logv1.ApiKey {
 	k, _ := m.apiKeys.Get(name)
 	return k
 }
 
-// KeyEnded reports whether a key expired by the machine's clock, or is nil.
-func (m *Machine) KeyEnded(k *logv1.ApiKey) bool { return k == nil || isOver(k.GetExpiresMs(), m.wall) }
+func (m *machine) KeyEnded(k *logv1.ApiKey) bool { return k == nil || isOver(k.GetExpiresMs(), m.wall) }
 
-// KeyOf finds the API key that has a secret with this SHA-256; nil: none has, or key or secret have ended.
-func (m *Machine) KeyOf(hash [32]byte) (*logv1.ApiKey, *logv1.Secret) {
+func (m *machine) KeyOf(hash [32]byte) (*logv1.ApiKey, *logv1.Secret) {
 	name, known := m.secrets[hash]
 	if !known {
 		return nil, nil
@@ -460,14 +457,11 @@ func (m *Machine) KeyOf(hash [32]byte) (*logv1.ApiKey, *logv1.Secret) {
 	return nil, nil
 }
 
-// Keys visits the API keys after a name (empty: all) in order, until visit returns false. The messages must not be changed.
-func (m *Machine) Keys(after string, visit func(*logv1.ApiKey) bool) {
+func (m *machine) Keys(after string, visit func(*logv1.ApiKey) bool) {
 	m.apiKeys.Ascend(after, func(name string, k *logv1.ApiKey) bool { return name == after || visit(k) })
 }
 
-// KeyUsage returns how much of each of its quotas an API key uses. It returns nil for an unknown key
-// and for an operator's, to which no quota applies.
-func (m *Machine) KeyUsage(name string) *logv1.KeyQuota {
+func (m *machine) KeyUsage(name string) *logv1.KeyQuota {
 	if k, _ := m.apiKeys.Get(name); k == nil || hasRole(k, logv1.Role_ROLE_OPERATOR) {
 		return nil
 	}
@@ -480,8 +474,7 @@ func (m *Machine) KeyUsage(name string) *logv1.KeyQuota {
 	}
 }
 
-// Auth says whether callers need a key. A cluster that was never told needs none; unspecified is the answer only before a new cluster has rules 7.
-func (m *Machine) Auth() logv1.Auth {
+func (m *machine) Auth() logv1.Auth {
 	switch {
 	case m.settings.GetAuth() != logv1.Auth_AUTH_UNSPECIFIED:
 		return m.settings.GetAuth()
@@ -491,8 +484,7 @@ func (m *Machine) Auth() logv1.Auth {
 	return logv1.Auth_AUTH_UNSPECIFIED
 }
 
-// HeldBy lists the jobs whose live claims the workers of an API key hold.
-func (m *Machine) HeldBy(key string) (jobs []JobID) {
+func (m *machine) HeldBy(key string) (jobs []JobID) {
 	live := m.apiKeyLive[key]
 	if live == nil {
 		return nil
@@ -506,8 +498,7 @@ func (m *Machine) HeldBy(key string) (jobs []JobID) {
 	return jobs
 }
 
-// SessionBy is who opened a live session, as Command.by.
-func (m *Machine) SessionBy(id SessionID) string {
+func (m *machine) SessionBy(id SessionID) string {
 	s, _ := m.sessions.Get(uint64(id))
 	if s == nil {
 		return ""

@@ -9,7 +9,7 @@ import (
 )
 
 // heartbeat renews the leases of the listed claims and names those of the session that are not listed.
-func (m *Machine) heartbeat(h *logv1.Heartbeat, r *heartbeatReply) {
+func (m *machine) heartbeat(h *logv1.Heartbeat, r *heartbeatReply) {
 	res := r.result
 	if res.Refusal = checkFences(h.GetFences()); res.Refusal != nil {
 		return
@@ -51,7 +51,7 @@ func (c claim) end() int64 {
 	return c.ends
 }
 
-func (m *Machine) beat(session, fence uint64) logv1.ClaimStatus {
+func (m *machine) beat(session, fence uint64) logv1.ClaimStatus {
 	c, rec, ok := m.held(session, fence)
 	if !ok {
 		return logv1.ClaimStatus_CLAIM_STATUS_LOST
@@ -60,7 +60,7 @@ func (m *Machine) beat(session, fence uint64) logv1.ClaimStatus {
 }
 
 // renew makes the lease of a live claim whole again.
-func (m *Machine) renew(fence uint64, c claim, rec *jobRec) logv1.ClaimStatus {
+func (m *machine) renew(fence uint64, c claim, rec *jobRec) logv1.ClaimStatus {
 	before := c.end()
 	c.ends = later(m.lease, c.lease)
 	if c.charges.GetLine() != "" && c.charges.ChargedMs < m.lease {
@@ -104,7 +104,7 @@ var (
 )
 
 // lose ends a claim whose lease or run limit ended, or whose worker is gone.
-func (m *Machine) lose(fence uint64, why loss) {
+func (m *machine) lose(fence uint64, why loss) {
 	c, _ := m.claims.Get(fence)
 	old := m.claimed(c)
 	m.drop(fence, c, old.Job)

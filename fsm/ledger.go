@@ -257,7 +257,7 @@ func (l *ledger) countRest(f *facts) {
 }
 
 // countUnfinished counts a job that was added (by 1) or has settled (by -1) in every quota.
-func (m *Machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int64) (bytes int64) {
+func (m *machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int64) (bytes int64) {
 	bytes = enqueuedBytes(rec)
 	q.bytes += by * bytes
 	u.bytes += by * bytes
@@ -266,14 +266,14 @@ func (m *Machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int
 }
 
 // countGrowth counts a change of an unfinished job's enqueuedBytes in every quota.
-func (m *Machine) countGrowth(j *logv1.Job, grown int64) {
+func (m *machine) countGrowth(j *logv1.Job, grown int64) {
 	m.liveQueue(j.Queue).bytes += grown
 	m.userLive[j.User].bytes += grown
 	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
 }
 
 // countAnswer counts the bytes of a stored answer. live is nil if its session has ended.
-func (m *Machine) countAnswer(live *sessionLive, bytes int64) {
+func (m *machine) countAnswer(live *sessionLive, bytes int64) {
 	m.bytes += bytes
 	// The session keeps its key's holding from being dropped.
 	if len(m.apiKeyLive) > 0 && live != nil && live.holding != nil {
@@ -281,7 +281,7 @@ func (m *Machine) countAnswer(live *sessionLive, bytes int64) {
 	}
 }
 
-func (m *Machine) linkHolding(s *session, live *sessionLive) {
+func (m *machine) linkHolding(s *session, live *sessionLive) {
 	if isKey(s.by) {
 		live.holding = m.ledger.keys[s.by]
 	}

@@ -128,7 +128,7 @@ func within(field string, n *int64, least, most int64) *logv1.Refusal {
 	return invalid(field, decimal(*n), decimal(least)+".."+decimal(most))
 }
 
-func (m *Machine) checkRegister(r *logv1.Register) *logv1.Refusal {
+func (m *machine) checkRegister(r *logv1.Register) *logv1.Refusal {
 	if m.batch.rules >= 6 {
 		if n := len(r.GetKinds()); n > MaxKinds {
 			return invalid("kinds", decimal(int64(n)), "at most 1000")

@@ -34,7 +34,7 @@ func editLineage(j *logv1.Job) *logv1.Lineage {
 }
 
 // annotate stores and returns a record with a changed lineage, and with a step unless that is 0.
-func (m *Machine) annotate(old *jobRec, step logv1.StepKind, change func(*logv1.Lineage)) *jobRec {
+func (m *machine) annotate(old *jobRec, step logv1.StepKind, change func(*logv1.Lineage)) *jobRec {
 	rec := old.Edit()
 	if change(editLineage(rec.Job)); step != 0 {
 		m.note(rec, step, 0)
@@ -95,7 +95,7 @@ func (f *facts) hasDependents(origin uint64) bool {
 }
 
 // retryInPlace is a plain retry of a job that has a place.
-func (m *Machine) retryInPlace(old *jobRec, r retryRequest) (uint64, *logv1.Refusal) {
+func (m *machine) retryInPlace(old *jobRec, r retryRequest) (uint64, *logv1.Refusal) {
 	step := logv1.StepKind_STEP_KIND_RETRIED_BY_HAND
 	if r.byParent {
 		step = logv1.StepKind_STEP_KIND_RETRIED_BY_PARENT
@@ -126,7 +126,7 @@ func (m *Machine) retryInPlace(old *jobRec, r retryRequest) (uint64, *logv1.Refu
 }
 
 // futureStart returns the due time that an automatic retry keeps, of a job that was not meant to run yet, or 0.
-func (m *Machine) futureStart(j *logv1.Job) int64 {
+func (m *machine) futureStart(j *logv1.Job) int64 {
 	if j.Attempt == 0 && j.DueMs > m.wall {
 		return j.DueMs
 	}
@@ -135,7 +135,7 @@ func (m *Machine) futureStart(j *logv1.Job) int64 {
 
 // replace adds a retry in the place of an unsuccessful current job, and notes a step in the latter.
 // adjust can set the retry's start and what it waits for, in a lineage of its own.
-func (m *Machine) replace(old *jobRec, r retryRequest, step logv1.StepKind, adjust func(retry *logv1.Job)) (*logv1.Job, *logv1.Refusal) {
+func (m *machine) replace(old *jobRec, r retryRequest, step logv1.StepKind, adjust func(retry *logv1.Job)) (*logv1.Job, *logv1.Refusal) {
 	was := old.Job
 	origin, settled, kept := originOf(was), m.isSettled(was), m.keepsPrerequisites(was)
 	fresh := r.fresh || r.payload != nil
@@ -197,7 +197,7 @@ func (m *Machine) replace(old *jobRec, r retryRequest, step logv1.StepKind, adju
 }
 
 // priorClaimEnds is called when a job settles that was replaced while its claim lived.
-func (m *Machine) priorClaimEnds(origin uint64) {
+func (m *machine) priorClaimEnds(origin uint64) {
 	old, ok := m.current(origin)
 	if !ok {
 		return
@@ -213,7 +213,7 @@ func (m *Machine) priorClaimEnds(origin uint64) {
 }
 
 // dropOrigin is the part of unlink for a place whose current job was deleted. It returns its work.
-func (m *Machine) dropOrigin(j *logv1.Job) (work int) {
+func (m *machine) dropOrigin(j *logv1.Job) (work int) {
 	s := m.placeStatus(j)
 	m.currents.Delete(s.origin)
 	if isNewest(j) {

@@ -19,8 +19,8 @@ type SessionID uint64
 
 const fenceBits = 40
 
-// Machine is the whole replicated state. One caller at a time may Apply; the reads may run at the same time as each other, never as Apply.
-type Machine struct {
+// machine is the implementation of [Machine].
+type machine struct {
 	observer func(Transition) // see Observe
 
 	facts
@@ -169,12 +169,8 @@ func newTree[T any](less func(a, b T) bool) *btree.BTreeG[T] {
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
-// New returns an empty machine in epoch 1 with the default settings.
-func New() *Machine { return NewWith(nil) }
-
-// NewWith is New with a store for payloads; nil: they stay in memory.
-func NewWith(store PayloadStore) *Machine {
-	m := &Machine{facts: emptyFacts(1, store)}
+func newMachine(store PayloadStore) *machine {
+	m := &machine{facts: emptyFacts(1, store)}
 	m.settings = defaultSettings()
 	m.derived = m.emptyDerived()
 	return m
@@ -196,7 +192,7 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 	}
 }
 
-func (m *Machine) emptyDerived() derived {
+func (m *machine) emptyDerived() derived {
 	board := scheduler.NewBoard(turnsOf{m}, m.defaultMode())
 	board.OnStand(func(id JobID) { m.noteReady(uint64(id), nil) })
 	return derived{
@@ -222,18 +218,15 @@ type turn struct {
 
 func turnLess(a, b turn) bool { return a.user < b.user || a.user == b.user && a.line < b.line }
 
-type turnsOf struct{ m *Machine }
+type turnsOf struct{ m *machine }
 
 func (t turnsOf) Turn(line, user string) Fence {
 	found, _ := t.m.turns.Get(turn{user: user, line: line})
 	return Fence(found.fence)
 }
 
-// Epoch of the machine; it rises when a cluster is restored from a backup, or recovered.
-func (m *Machine) Epoch() uint32 { return m.epoch }
+func (m *machine) Epoch() uint32 { return m.epoch }
 
-// AppliedIndex is the log index of the last batch.
-func (m *Machine) AppliedIndex() uint64 { return m.index }
+func (m *machine) AppliedIndex() uint64 { return m.index }
 
-// Clocks returns both clocks in milliseconds.
-func (m *Machine) Clocks() (wallMs, leaseMs int64) { return m.wall, m.lease }
+func (m *machine) Clocks() (wallMs, leaseMs int64) { return m.wall, m.lease }

@@ -27,8 +27,7 @@ type QueueLoad struct {
 	Evictions Evictions
 }
 
-// QueueLoads lists all queues by name.
-func (m *Machine) QueueLoads() []QueueLoad {
+func (m *machine) QueueLoads() []QueueLoad {
 	out, room := make([]QueueLoad, 0, m.queuesThere()), jobstore.NewRecord()
 	m.queues.Scan(func(name string, rec *logv1.QueueRecord) bool {
 		if rec.GetDeleted() {
@@ -53,8 +52,7 @@ func (m *Machine) QueueLoads() []QueueLoad {
 // WorkerTotals counts the live workers and their slots. Draining workers have no free slots.
 type WorkerTotals struct{ Active, Draining, UsedSlots, FreeSlots int64 }
 
-// WorkerTotals costs one pass over the sessions.
-func (m *Machine) WorkerTotals() (t WorkerTotals) {
+func (m *machine) WorkerTotals() (t WorkerTotals) {
 	m.sessions.Scan(func(id uint64, s *session) bool {
 		if !s.worker {
 			return true
@@ -83,8 +81,7 @@ type Capacity struct {
 	Administrative bool
 }
 
-// Capacities returns every cluster-wide bound, without holders.
-func (m *Machine) Capacities() (list []Capacity) {
+func (m *machine) Capacities() (list []Capacity) {
 	evictable := map[string]int64{limitJobs: int64(m.jobs.Final), limitBytes: m.bytes}
 	for _, q := range m.queueLive { // a sum, so the order does not show
 		evictable[limitBytes] -= q.bytes
@@ -109,9 +106,7 @@ type QuotaUse struct {
 	Used, Max       int64
 }
 
-// FullQuotas lists the quotas that limit enqueues and of which at least a percentage is used. It
-// costs one pass over the queues, the API keys, and the users who have a quota.
-func (m *Machine) FullQuotas(percent int64) (list []QuotaUse) {
+func (m *machine) FullQuotas(percent int64) (list []QuotaUse) {
 	add := func(of, name, quota string, used, most int64) {
 		if most > 0 && used*100/most >= percent {
 			list = append(list, QuotaUse{of, name, quota, used, most})
@@ -160,8 +155,7 @@ type FailingSchedule struct {
 	InARow, LastMs int64
 }
 
-// FailingSchedules lists the schedules that are not paused and have failed at least n times in a row.
-func (i *Insight) FailingSchedules(n uint64) (list []FailingSchedule) {
+func (i *insight) FailingSchedules(n uint64) (list []FailingSchedule) {
 	i.schedules.Scan(func(_ string, rec *scheduleRec) bool {
 		if !rec.paused && rec.failedInARow >= n {
 			list = append(list, FailingSchedule{rec.def, int64(rec.failedInARow), rec.lastEnd})
@@ -171,16 +165,14 @@ func (i *Insight) FailingSchedules(n uint64) (list []FailingSchedule) {
 	return list
 }
 
-// JobState returns the state of a job, or STATE_UNSPECIFIED if there is no such job.
-func (m *Machine) JobState(id JobID) logv1.State {
+func (m *machine) JobState(id JobID) logv1.State {
 	if rec, ok := m.jobs.Look(uint64(id), jobstore.NewRecord()); ok {
 		return rec.Job.GetState()
 	}
 	return logv1.State_STATE_UNSPECIFIED
 }
 
-// JobWithoutPayload is Job without reading a payload file. It returns nil if there is no such job.
-func (i *Insight) JobWithoutPayload(id JobID) *logv1.Job {
+func (i *insight) JobWithoutPayload(id JobID) *logv1.Job {
 	if rec, ok := i.jobs.Find(uint64(id)); ok {
 		return rec.Job
 	}

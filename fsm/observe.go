@@ -35,8 +35,7 @@ func (q *queueLive) backlog() Backlog {
 	return Backlog{Pending: q.counts[pending], Retrying: q.retrying, Delayed: q.counts[scheduled] - q.retrying, Running: q.counts[running]}
 }
 
-// Backlog sums the backlogs of the queues that selected accepts, at the cost of one call per queue.
-func (m *Machine) Backlog(selected func(queue string) bool) (sum Backlog) {
+func (m *machine) Backlog(selected func(queue string) bool) (sum Backlog) {
 	for name, q := range m.queueLive { // a sum, so the order does not show
 		if selected(name) {
 			sum.Add(q.backlog(), 1)
@@ -62,12 +61,10 @@ type Transition struct {
 	AttemptFailed bool
 }
 
-// Observe sets a function that is called for each transition while a batch is applied. It must not
-// use the machine, and it has no effect on the state. Call Observe like Apply.
-func (m *Machine) Observe(observer func(Transition)) { m.observer = observer }
+func (m *machine) Observe(observer func(Transition)) { m.observer = observer }
 
 // observe is called before the new record is counted. old is nil for a new job.
-func (m *Machine) observe(q *queueLive, old *jobRec, j *logv1.Job) {
+func (m *machine) observe(q *queueLive, old *jobRec, j *logv1.Job) {
 	var before *logv1.Job
 	if old != nil {
 		before = old.Job

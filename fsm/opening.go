@@ -23,11 +23,9 @@ type Opening struct {
 	uses scheduler.Shape
 }
 
-// Contended reports whether Opens can find anything now. It costs nothing.
-func (m *Machine) Contended() bool { return m.shutGates > 0 || m.sharing > 0 }
+func (m *machine) Contended() bool { return m.shutGates > 0 || m.sharing > 0 }
 
-// Opens returns what the end of a live claim of this session would free, if anything.
-func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
+func (m *machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 	c, rec, ok := m.held(uint64(session), uint64(fence))
 	s, live := m.sessions.Get(c.session)
 	if !ok || !live {
@@ -49,8 +47,7 @@ func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 	return o, o.Shared || len(o.Queues) > 0
 }
 
-// CouldUse reports whether a claim of another lane would get a job because of the opening.
-func (m *Machine) CouldUse(o *Opening, ref LaneRef) bool {
+func (m *machine) CouldUse(o *Opening, ref LaneRef) bool {
 	s, live, ok := m.claimable(ref)
 	if !ok {
 		return false
@@ -77,9 +74,7 @@ func (m *Machine) CouldUse(o *Opening, ref LaneRef) bool {
 	return m.board.FindsAfter(offer, o.lift)
 }
 
-// Refuses reports whether a lane could not take a new job even though its chain and scope name it:
-// it lacks the exact memory or the resources, holds them for another job, or is backed off.
-func (m *Machine) Refuses(ref LaneRef, n *logv1.NewJob) bool {
+func (m *machine) Refuses(ref LaneRef, n *logv1.NewJob) bool {
 	s, live, ok := m.claimable(ref)
 	if !ok {
 		return false
@@ -100,7 +95,7 @@ func (m *Machine) Refuses(ref LaneRef, n *logv1.NewJob) bool {
 }
 
 // claimable finds a lane that has a free slot and does not drain.
-func (m *Machine) claimable(ref LaneRef) (*session, *sessionLive, bool) {
+func (m *machine) claimable(ref LaneRef) (*session, *sessionLive, bool) {
 	s, ok := m.sessions.Get(uint64(ref.Session))
 	if !ok {
 		return nil, nil, false

@@ -229,7 +229,7 @@ func checkDefaults(l *logv1.Limits) *logv1.Refusal {
 	return nil
 }
 
-func (m *Machine) checkSettings(s *logv1.Settings) *logv1.Refusal {
+func (m *machine) checkSettings(s *logv1.Settings) *logv1.Refusal {
 	if refusal := firstSettingBounds.check(s.ProtoReflect()); refusal != nil || m.batch.rules < 5 {
 		return refusal
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // output appends to the output of running jobs and notes how far they are. Each part stands alone and renews the lease of its claim.
-func (m *Machine) output(o *logv1.Output, r *outputReply) {
+func (m *machine) output(o *logv1.Output, r *outputReply) {
 	res, out := r.result, &r.out
 	if res.Refusal = checkOutput(o); res.Refusal != nil {
 		return
@@ -42,7 +42,7 @@ func checkOutput(o *logv1.Output) *logv1.Refusal {
 }
 
 // outputPart stores all of a part or nothing; the lease is renewed in any case.
-func (m *Machine) outputPart(session uint64, p *logv1.OutputPart, out *logv1.OutputStatus) {
+func (m *machine) outputPart(session uint64, p *logv1.OutputPart, out *logv1.OutputStatus) {
 	c, old, ok := m.held(session, p.GetFence())
 	if !ok {
 		out.Status = logv1.ClaimStatus_CLAIM_STATUS_LOST
@@ -92,7 +92,7 @@ func checkProgress(p *logv1.Progress) *logv1.Refusal {
 }
 
 // roomFor refuses more bytes than the state may hold.
-func (m *Machine) roomFor(who party, size int) *logv1.Refusal {
+func (m *machine) roomFor(who party, size int) *logv1.Refusal {
 	if size == 0 {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (m *Machine) roomFor(who party, size int) *logv1.Refusal {
 }
 
 // roomForOutput also keeps the reserve from the output of a user or key that holds much of the state.
-func (m *Machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal {
+func (m *machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal {
 	most := m.settings.GetMaxStateBytes()
 	if m.bytes+int64(size+progress) <= most-m.reserveOf(most) {
 		return nil
@@ -110,7 +110,7 @@ func (m *Machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal
 }
 
 // growOutput appends to the output of a job's attempt, and counts it for the job's owner.
-func (m *Machine) growOutput(j *logv1.Job, last piece, data []byte) {
+func (m *machine) growOutput(j *logv1.Job, last piece, data []byte) {
 	before := m.kept[j.Id]
 	m.appendOutput(last, data)
 	m.ledger.countOutput(j, m.kept[j.Id]-before)
@@ -119,7 +119,7 @@ func (m *Machine) growOutput(j *logv1.Job, last piece, data []byte) {
 
 // takeRest appends what a finish brings of the output of its run. A refusal refuses the whole finish. Like the result it is not held
 // against the bytes of the state: a job must be able to end.
-func (m *Machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
+func (m *machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
 	if r == nil || j.State == cancelled {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (m *Machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
 }
 
 // grown lists the jobs of the batch whose output or progress grew, once each.
-func (m *Machine) grown() []JobID {
+func (m *machine) grown() []JobID {
 	if len(m.batch.grown) == 0 {
 		return nil
 	}
@@ -188,7 +188,7 @@ func (p piece) record() *logv1.ChunkRecord {
 }
 
 // lastPiece returns that of a job's newest attempt, which is empty if there is no stream yet.
-func (m *Machine) lastPiece(j *logv1.Job) piece {
+func (m *machine) lastPiece(j *logv1.Job) piece {
 	empty := piece{job: j.Id, attempt: j.Attempt}
 	if last, known := m.streams.GetHint(empty, &m.streamHint); known {
 		return last
@@ -197,7 +197,7 @@ func (m *Machine) lastPiece(j *logv1.Job) piece {
 }
 
 // maxOutput bytes of one job are kept.
-func (m *Machine) maxOutput() int64 {
+func (m *machine) maxOutput() int64 {
 	if m.settings.MaxOutputBytes == nil {
 		return DefaultOutputBytes
 	}
@@ -205,7 +205,7 @@ func (m *Machine) maxOutput() int64 {
 }
 
 // appendOutput puts data at the end of a stream. The data is copied: it belongs to the command.
-func (m *Machine) appendOutput(last piece, data []byte) {
+func (m *machine) appendOutput(last piece, data []byte) {
 	job := last.job
 	if last.end() == 0 && !contained(m.streams, last) {
 		m.makeStream(last)
@@ -236,7 +236,7 @@ func (m *Machine) appendOutput(last piece, data []byte) {
 }
 
 // trimOutput keeps the newest bytes of a job's output: at most this many, and at least seven eighths of that.
-func (m *Machine) trimOutput(job uint64, most int64) {
+func (m *machine) trimOutput(job uint64, most int64) {
 	for m.kept[job] > most && m.dropOldest(job, m.kept[job]-most, most/8) {
 	}
 }
@@ -256,18 +256,18 @@ func appendToLast(last, data []byte) []byte {
 }
 
 // count pieces that came (or went, below 0) in what is kept of the job and in the state.
-func (m *Machine) count(job uint64, bytes, overhead int) {
+func (m *machine) count(job uint64, bytes, overhead int) {
 	m.kept[job] += int64(bytes)
 	m.bytes += int64(bytes + overhead)
 }
 
-func (m *Machine) setLast(last piece) {
+func (m *machine) setLast(last piece) {
 	old, _ := m.streams.SetHint(last, &m.streamHint)
 	m.count(last.job, len(last.data)-len(old.data), 0)
 }
 
 // makeStream makes room for one more stream of the job, and the stream.
-func (m *Machine) makeStream(last piece) {
+func (m *machine) makeStream(last piece) {
 	var all []piece
 	m.streams.Ascend(piece{job: last.job}, func(p piece) bool {
 		if p.job == last.job {
@@ -284,7 +284,7 @@ func (m *Machine) makeStream(last piece) {
 
 // dropOldest makes the oldest output of a job go: a whole chunk if it is a small part of what may be kept, else as much of the oldest piece
 // as is over. False: nothing is left.
-func (m *Machine) dropOldest(job uint64, over, small int64) bool {
+func (m *machine) dropOldest(job uint64, over, small int64) bool {
 	var last piece // the first that is not empty
 	m.streams.Ascend(piece{job: job}, func(p piece) bool {
 		if p.job == job && len(p.data) > 0 {
@@ -313,13 +313,13 @@ func (m *Machine) dropOldest(job uint64, over, small int64) bool {
 	return true
 }
 
-func (m *Machine) dropChunk(p piece) {
+func (m *machine) dropChunk(p piece) {
 	m.chunks.Delete(p)
 	m.count(p.job, -len(p.data), -chunkOverhead)
 }
 
 // dropStream forgets a stream and says how many pieces it had.
-func (m *Machine) dropStream(last piece) int {
+func (m *machine) dropStream(last piece) int {
 	var gone []piece
 	m.chunks.Ascend(piece{job: last.job, attempt: last.attempt}, func(p piece) bool {
 		mine := p.job == last.job && p.attempt == last.attempt
@@ -337,7 +337,7 @@ func (m *Machine) dropStream(last piece) int {
 }
 
 // deleteOutput forgets all output of a job and says how many pieces that were.
-func (m *Machine) deleteOutput(job uint64) (pieces int) {
+func (m *machine) deleteOutput(job uint64) (pieces int) {
 	if _, any := m.kept[job]; !any {
 		return 0
 	}
@@ -357,7 +357,7 @@ func (m *Machine) deleteOutput(job uint64) (pieces int) {
 
 // rebuildOutput counts what a snapshot brought. Another machine may append to the same last pieces,
 // so these lose their spare capacity.
-func (m *Machine) rebuildOutput() {
+func (m *machine) rebuildOutput() {
 	m.chunks.Scan(func(p piece) bool { m.count(p.job, len(p.data), chunkOverhead); return true })
 	streams := newTree(streamLess)
 	m.streams.Scan(func(p piece) bool {
@@ -381,9 +381,7 @@ type OutputPiece struct {
 	Progress *logv1.Progress // nil: none
 }
 
-// Output reads from an offset of the output of an attempt (0: the newest one), at most so many bytes. An offset beyond the end reads at the
-// end. Its cost is that of the pieces that it returns. False: there is no such job.
-func (m *Machine) Output(id JobID, attempt int32, offset uint64, most int) (OutputPiece, bool) {
+func (m *machine) Output(id JobID, attempt int32, offset uint64, most int) (OutputPiece, bool) {
 	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return OutputPiece{}, false
@@ -402,7 +400,7 @@ func (m *Machine) Output(id JobID, attempt int32, offset uint64, most int) (Outp
 }
 
 // firstKept is the first byte at or after an offset that is kept, or the end.
-func (m *Machine) firstKept(job uint64, attempt int32, last piece, offset uint64) uint64 {
+func (m *machine) firstKept(job uint64, attempt int32, last piece, offset uint64) uint64 {
 	first := last.offset
 	m.chunks.Ascend(piece{job: job, attempt: attempt}, func(p piece) bool { // the oldest chunk: what is kept has no holes
 		if p.job == job && p.attempt == attempt {
@@ -413,7 +411,7 @@ func (m *Machine) firstKept(job uint64, attempt int32, last piece, offset uint64
 	return max(offset, first)
 }
 
-func (m *Machine) readPieces(out *OutputPiece, job uint64, last piece, most int) {
+func (m *machine) readPieces(out *OutputPiece, job uint64, last piece, most int) {
 	at := out.Offset
 	take := func(p piece) bool {
 		data := p.data[at-p.offset:]

@@ -72,7 +72,7 @@ func newExtrasIndex() *extrasIndex {
 
 const waitingRank = math.MinInt
 
-func (m *Machine) extrasBytes(j *logv1.Job) int64 {
+func (m *machine) extrasBytes(j *logv1.Job) int64 {
 	if isFinal(j.State) {
 		return 0
 	}
@@ -126,7 +126,7 @@ func (x *extrasIndex) bytesOf(h extrasHolder) int64 {
 }
 
 // indexExtras is called after a job's state, error or output has changed.
-func (m *Machine) indexExtras(j *logv1.Job) {
+func (m *machine) indexExtras(j *logv1.Job) {
 	if len(m.extras.jobs) == 0 && len(m.kept) == 0 && len(j.Error) <= MaxAttemptErrorBytes {
 		return
 	}
@@ -136,7 +136,7 @@ func (m *Machine) indexExtras(j *logv1.Job) {
 }
 
 // extrasAllowed returns how many bytes of extras a holder may keep.
-func (m *Machine) extrasAllowed(h extrasHolder) int64 {
+func (m *machine) extrasAllowed(h extrasHolder) int64 {
 	var quota, jobs int64
 	switch h.of {
 	case byUser:
@@ -159,7 +159,7 @@ func (m *Machine) extrasAllowed(h extrasHolder) int64 {
 }
 
 // trimExtras runs at the end of a batch, so the output of a job that has just finished stays whole.
-func (m *Machine) trimExtras() {
+func (m *machine) trimExtras() {
 	for _, id := range m.batch.extended {
 		if e, unfinished := m.extras.jobs[id]; unfinished {
 			for _, h := range e.holders {
@@ -169,7 +169,7 @@ func (m *Machine) trimExtras() {
 	}
 }
 
-func (m *Machine) trimHolder(h *heldExtras) {
+func (m *machine) trimHolder(h *heldExtras) {
 	allowed := m.extrasAllowed(h.extrasHolder)
 	for drops := 0; drops < maxExtrasDrops && h.bytes > allowed; drops++ {
 		m.dropExtras(m.extras.firstOf(h.extrasHolder), h.bytes-allowed)
@@ -186,7 +186,7 @@ func (x *extrasIndex) firstOf(h extrasHolder) (job uint64) {
 
 // dropExtras drops a job's oldest output, or shortens its error. A running job loses at most half of
 // its output in one step, after which another job may have more.
-func (m *Machine) dropExtras(id uint64, over int64) {
+func (m *machine) dropExtras(id uint64, over int64) {
 	old, _ := m.jobs.FindActive(id)
 	j, before := old.Job, m.kept[id]
 	if len(j.Error) > MaxAttemptErrorBytes && (before == 0 || j.State == running) {

@@ -13,8 +13,7 @@ type Pool struct {
 	Oldest JobID
 }
 
-// Pools lists the queues that have a cold start, by name. It costs one pass over the queues.
-func (m *Machine) Pools() (list []Pool) {
+func (m *machine) Pools() (list []Pool) {
 	m.queues.Scan(func(name string, rec *logv1.QueueRecord) bool {
 		if coldStart := rec.GetSettings().GetColdStartMs(); coldStart > 0 {
 			oldest, _ := m.board.Oldest(name)

@@ -26,11 +26,7 @@ type OrderedJob struct {
 	Estimated bool
 }
 
-// OrderOfQueue returns the next jobs, at most n and 1,000, that a lane would get which takes this queue alone, from all users, without a
-// limit of memory, if each ended before the next is claimed and nothing else happened. False: there is no such queue.
-//
-// It borrows the board and gives it back as it was, so it must run alone, like Apply. A job costs a few microseconds.
-func (m *Machine) OrderOfQueue(queue string, n int) ([]OrderedJob, bool) {
+func (m *machine) OrderOfQueue(queue string, n int) ([]OrderedJob, bool) {
 	if !m.hasQueue(queue) {
 		return nil, false
 	}
@@ -39,10 +35,7 @@ func (m *Machine) OrderOfQueue(queue string, n int) ([]OrderedJob, bool) {
 	return r.ordered(r.picks(scheduler.Offer{Chain: []string{queue}}, n)), true
 }
 
-// OrderOfLane is the same for a lane of a live worker, with its chain, its free memory, its worker's user and exclusions. A lane that is
-// full is looked at as if its oldest claim had ended, with its memory and what it counted for limits. A draining worker gets none. False:
-// there is no such lane.
-func (m *Machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, bool) {
+func (m *machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, bool) {
 	id, live := m.byName[worker]
 	if !live {
 		return nil, false
@@ -63,7 +56,7 @@ func (m *Machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, 
 // rehearsal makes claims on the machine's own board, and on copies of its turns and accounts, while
 // the clocks stand still. Each job runs for its user's estimate and costs what it declares.
 type rehearsal struct {
-	m       *Machine
+	m       *machine
 	session *session // nil: a lane that stays cold
 	lane    uint32
 	warmth  *warmth
@@ -79,7 +72,7 @@ type rehearsal struct {
 	ended   uint64           // the fence of a claim that seems to have ended; 0: none
 }
 
-func (m *Machine) rehearse(s *session, lane uint32) *rehearsal {
+func (m *machine) rehearse(s *session, lane uint32) *rehearsal {
 	r := &rehearsal{m: m, session: s, lane: lane, turns: m.turns, accounts: m.accounts, lines: m.lines,
 		gates: map[gateID]*gate{}, touched: map[account]bool{}}
 	if s != nil {

@@ -6,7 +6,7 @@ import (
 )
 
 // pulse is the part of a session that changes with nearly every call. Change it only through
-// Machine.ownPulse, because snapshots share it.
+// machine.ownPulse, because snapshots share it.
 type pulse struct {
 	heard   int64    // lease clock at the last request
 	lowest  uint64   // lowest number still unanswered; it only rises
@@ -20,7 +20,7 @@ type answer struct {
 }
 
 // ownPulse returns the pulse of a live session for a change.
-func (m *Machine) ownPulse(live *sessionLive) *pulse {
+func (m *machine) ownPulse(live *sessionLive) *pulse {
 	if live.ownedUntil <= m.snapshots {
 		own := *live.pulse
 		own.answers = slices.Clone(own.answers)
@@ -59,7 +59,7 @@ func (p *pulse) store(a answer) {
 }
 
 // dropAnswers forgets the answers of a session to numbers below lowest.
-func (m *Machine) dropAnswers(live *sessionLive, lowest uint64) {
+func (m *machine) dropAnswers(live *sessionLive, lowest uint64) {
 	p, gone := m.ownPulse(live), 0
 	for ; gone < len(p.answers) && p.answers[gone].number < lowest; gone++ {
 		r := p.answers[gone].reply
@@ -76,7 +76,7 @@ func (m *Machine) dropAnswers(live *sessionLive, lowest uint64) {
 
 // dropPulse forgets the answers and the pulse of a session that ends. In every format version, an
 // answer to the highest possible number outlives its session, so that pulse stays.
-func (m *Machine) dropPulse(live *sessionLive) {
+func (m *machine) dropPulse(live *sessionLive) {
 	m.dropAnswers(live, ^uint64(0))
 	if len(live.pulse.answers) == 0 {
 		m.pulses.Delete(live.session.id)

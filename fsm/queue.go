@@ -14,7 +14,7 @@ import (
 )
 
 // setQueue changes the settings that are present, and pauses or resumes. It makes the queue unless it pauses or resumes.
-func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
+func (m *machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 	if !validQueue(m.rules, c.GetName()) {
 		res.Refusal = invalid("name", c.GetName(), "name")
 		return
@@ -60,7 +60,7 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 	res.Value = &logv1.Result_Queue{Queue: &logv1.QueueResult{Queue: m.queueView(rec)}}
 }
 
-func (m *Machine) recordQueue(c *logv1.SetQueue) {
+func (m *machine) recordQueue(c *logv1.SetQueue) {
 	if m.batch.key != nil {
 		m.trimPauseRecords()
 	}
@@ -90,10 +90,10 @@ func (f *facts) hasQueue(name string) bool {
 }
 
 // queuesThere counts the queues that are not deleted.
-func (m *Machine) queuesThere() int64 { return int64(m.queues.Len() - m.deletedQueues) }
+func (m *machine) queuesThere() int64 { return int64(m.queues.Len() - m.deletedQueues) }
 
 // makeQueue adds a queue. The jobs that ended in a deleted one of the same name are of it from now on.
-func (m *Machine) makeQueue(rec *logv1.QueueRecord) {
+func (m *machine) makeQueue(rec *logv1.QueueRecord) {
 	m.ledger.countQueue(rec, 1)
 	m.queues.Set(rec.GetName(), rec)
 	if m.queueLive[rec.GetName()] != nil {
@@ -105,7 +105,7 @@ func (m *Machine) makeQueue(rec *logv1.QueueRecord) {
 }
 
 // enlistQueue builds the derived parts of a queue.
-func (m *Machine) enlistQueue(rec *logv1.QueueRecord) {
+func (m *machine) enlistQueue(rec *logv1.QueueRecord) {
 	m.queueLive[rec.GetName()] = &queueLive{name: rec.GetName(), users: map[string]*queueUser{}}
 	if rec.GetDeleted() {
 		m.deletedQueues++
@@ -114,7 +114,7 @@ func (m *Machine) enlistQueue(rec *logv1.QueueRecord) {
 }
 
 // applyQueue brings board, gates and retention in line with the queue's settings and the cluster's.
-func (m *Machine) applyQueue(rec *logv1.QueueRecord) {
+func (m *machine) applyQueue(rec *logv1.QueueRecord) {
 	name := rec.GetName()
 	q := m.queueLive[name]
 	before := q.rec.GetSettings().GetMaxRunningPerUser()
@@ -159,7 +159,7 @@ func boardMode(mode logv1.Mode) scheduler.Mode {
 }
 
 // defaultMode is that of the line "*" and of queues without one of their own. With a single user every line is fifo.
-func (m *Machine) defaultMode() scheduler.Mode {
+func (m *machine) defaultMode() scheduler.Mode {
 	if !m.settings.GetMultiUser() {
 		return scheduler.FIFO
 	}
@@ -168,7 +168,7 @@ func (m *Machine) defaultMode() scheduler.Mode {
 
 // deleteQueue deletes a queue in which no job waits or runs, and that no schedule names. The jobs that ended in it stay as long as its settings
 // say. Before rules 6 it must not have any.
-func (m *Machine) deleteQueue(name string, res *logv1.Result) {
+func (m *machine) deleteQueue(name string, res *logv1.Result) {
 	rec, ok := m.queue(name)
 	if !ok {
 		res.Refusal = refuse(logv1.Reason_REASON_UNKNOWN_QUEUE, "queue", name)
@@ -206,7 +206,7 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 }
 
 // dropQueue forgets a queue of which there are no jobs.
-func (m *Machine) dropQueue(name string) {
+func (m *machine) dropQueue(name string) {
 	if m.queueLive[name].rec.GetDeleted() {
 		m.deletedQueues--
 	}
@@ -219,7 +219,7 @@ func (m *Machine) dropQueue(name string) {
 	m.board.DropQueue(name)
 }
 
-func (m *Machine) queueView(rec *logv1.QueueRecord) *logv1.Queue {
+func (m *machine) queueView(rec *logv1.QueueRecord) *logv1.Queue {
 	return &logv1.Queue{Name: rec.GetName(), Settings: rec.GetSettings(), Paused: rec.GetPaused(), PausedByTeam: rec.GetPausedByTeam(), Counts: m.countsOf(rec.GetName())}
 }
 
@@ -239,8 +239,7 @@ type QueueStatus struct {
 	Retrying int64
 }
 
-// QueueStatus returns the status of a queue.
-func (m *Machine) QueueStatus(name string) (QueueStatus, bool) {
+func (m *machine) QueueStatus(name string) (QueueStatus, bool) {
 	rec, ok := m.queue(name)
 	if !ok {
 		return QueueStatus{}, false
@@ -248,8 +247,7 @@ func (m *Machine) QueueStatus(name string) (QueueStatus, bool) {
 	return m.statusOf(rec), true
 }
 
-// QueueStatuses lists all queues by name.
-func (m *Machine) QueueStatuses() []QueueStatus {
+func (m *machine) QueueStatuses() []QueueStatus {
 	out := make([]QueueStatus, 0, m.queuesThere())
 	m.queues.Scan(func(_ string, rec *logv1.QueueRecord) bool {
 		if !rec.GetDeleted() {
@@ -260,7 +258,7 @@ func (m *Machine) QueueStatuses() []QueueStatus {
 	return out
 }
 
-func (m *Machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
+func (m *machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
 	name := rec.GetName()
 	q := m.queueLive[name]
 	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, Retrying: q.retrying, OldestWaitMs: -1}
@@ -282,7 +280,7 @@ func (f *facts) waited(j *logv1.Job) int64 {
 }
 
 // countWaiting counts a pending job that came or went.
-func (m *Machine) countWaiting(j *logv1.Job, by int64) {
+func (m *machine) countWaiting(j *logv1.Job, by int64) {
 	q := m.liveQueue(j.Queue)
 	in := q.user(j.User)
 	if in.waits += by; by < 0 {
@@ -331,10 +329,7 @@ type QueueUser struct {
 	LastTurn Fence
 }
 
-// QueueUsers lists the users of a queue with waiting or running jobs by name, those above after, at most limit and at least two; next is from
-// where the next page goes on, empty for the last one. False: there is no such queue. It looks once at every user who waits and every live
-// claim, and at the jobs of the users of the page.
-func (i *Insight) QueueUsers(queue, after string, limit int) (users []QueueUser, next string, ok bool) {
+func (i *insight) QueueUsers(queue, after string, limit int) (users []QueueUser, next string, ok bool) {
 	rec, ok := i.queue(queue)
 	if !ok {
 		return nil, "", false
@@ -366,11 +361,7 @@ func (i *Insight) QueueUsers(queue, after string, limit int) (users []QueueUser,
 	return users, next, true
 }
 
-// QueueTurns lists the users whose jobs wait in a queue, at most limit: first those that get the next claims of a lane that takes this queue alone,
-// in that order, then the others by their last turn, those at a limit last. OldestWaitMs is not set; see Insight.OldestOf. False: there is no such queue.
-//
-// It borrows the board, so it must run alone, like Apply.
-func (m *Machine) QueueTurns(queue string, limit int) (users []QueueUser, ok bool) {
+func (m *machine) QueueTurns(queue string, limit int) (users []QueueUser, ok bool) {
 	rest, ok := m.QueueTurnsLater(queue, limit)
 	if !ok {
 		return nil, false
@@ -378,9 +369,7 @@ func (m *Machine) QueueTurns(queue string, limit int) (users []QueueUser, ok boo
 	return rest(), true
 }
 
-// QueueTurnsLater is QueueTurns in two steps. It must run alone. The function that it returns sorts
-// the users who are not next, and may run beside Apply, once.
-func (m *Machine) QueueTurnsLater(queue string, limit int) (rest func() []QueueUser, ok bool) {
+func (m *machine) QueueTurnsLater(queue string, limit int) (rest func() []QueueUser, ok bool) {
 	rec, ok := m.queue(queue)
 	if !ok {
 		return nil, false
@@ -416,7 +405,7 @@ func (m *Machine) QueueTurnsLater(queue string, limit int) (rest func() []QueueU
 
 // laterTurns returns the first n waiting users of a queue that are not yet listed: by their last
 // turn, and those at a limit last.
-func (i *Insight) laterTurns(rec *logv1.QueueRecord, loads []userLoad, listed map[string]bool, n int) (users []QueueUser) {
+func (i *insight) laterTurns(rec *logv1.QueueRecord, loads []userLoad, listed map[string]bool, n int) (users []QueueUser) {
 	turns, everywhere := turnsOf{i.reader()}, map[string]int64(nil)
 	if i.settings.GetMaxRunningPerUser() > 0 {
 		_, everywhere = i.runningIn(rec.GetName())
@@ -441,8 +430,7 @@ func (i *Insight) laterTurns(rec *logv1.QueueRecord, loads []userLoad, listed ma
 	return users
 }
 
-// OldestOf fills in how long the oldest job of each of these users of a queue has waited. It looks once at every group of jobs that are alike.
-func (i *Insight) OldestOf(queue string, users []QueueUser) {
+func (i *insight) OldestOf(queue string, users []QueueUser) {
 	names, oldest := make(map[string]int, len(users)), make([]*logv1.Job, len(users))
 	for at, u := range users {
 		names[u.User], users[at].OldestWaitMs = at, -1
@@ -456,7 +444,7 @@ func (i *Insight) OldestOf(queue string, users []QueueUser) {
 }
 
 // runningIn counts live claims by user: those of one queue, and all.
-func (i *Insight) runningIn(queue string) (in, everywhere map[string]int64) {
+func (i *insight) runningIn(queue string) (in, everywhere map[string]int64) {
 	in, everywhere = map[string]int64{}, map[string]int64{}
 	m := i.reader()
 	i.claims.Scan(func(_ uint64, c claim) bool {

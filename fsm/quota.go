@@ -18,13 +18,13 @@ type party struct {
 	key     *logv1.ApiKey // a viewer, client or worker key; nil: none
 }
 
-func (m *Machine) partyOf(p *plan, by, user string) party {
+func (m *machine) partyOf(p *plan, by, user string) party {
 	return party{plan: p, by: by, user: user, hasUser: true, key: m.limitedKey(by)}
 }
 
 // limitedKey returns the key of this sender, unless it has no limits. Of a revoked key only the
 // quotas are left.
-func (m *Machine) limitedKey(by string) *logv1.ApiKey {
+func (m *machine) limitedKey(by string) *logv1.ApiKey {
 	if by == m.batch.by {
 		return m.batch.key
 	}
@@ -52,7 +52,7 @@ type demand struct {
 }
 
 // newDemand is for a job of this size. The caller adds its idempotency key.
-func (m *Machine) newDemand(p *plan, by, user, queue string, bytes int64) demand {
+func (m *machine) newDemand(p *plan, by, user, queue string, bytes int64) demand {
 	d := demand{party: m.partyOf(p, by, user), queue: queue}
 	d.adds[heldJobs], d.adds[heldJobBytes] = 1, bytes
 	if q := m.queueRecord(queue); (q == nil || q.GetDeleted()) && !p.hasQueue(queue) {
@@ -68,7 +68,7 @@ func (m *Machine) newDemand(p *plan, by, user, queue string, bytes int64) demand
 func (d *demand) introduces() bool { return d.adds[heldUsers] > 0 && d.key.GetAllUsers() }
 
 // checkDemand refuses a job that exceeds a quota or may not use the reserve, and else sets its rounding.
-func (m *Machine) checkDemand(d *demand) (refusal *logv1.Refusal) {
+func (m *machine) checkDemand(d *demand) (refusal *logv1.Refusal) {
 	if m.rules < 8 {
 		return nil
 	}
@@ -102,7 +102,7 @@ func exceedsJobs(of, name string, held, asked *holding, maxJobs, maxBytes int64)
 		exceeds(of, name, "max_bytes", held[heldJobBytes], asked[heldJobBytes], maxBytes))
 }
 
-func (m *Machine) heldByUser(p *plan, user string) holding {
+func (m *machine) heldByUser(p *plan, user string) holding {
 	held, planned := m.ledger.users.get(user), p.holdings().users.get(user)
 	if u := m.userLive[user]; u != nil {
 		held[heldJobs], held[heldJobBytes] = u.busy, u.bytes
@@ -111,13 +111,13 @@ func (m *Machine) heldByUser(p *plan, user string) holding {
 	return held
 }
 
-func (m *Machine) heldByKey(p *plan, key string) holding {
+func (m *machine) heldByKey(p *plan, key string) holding {
 	held, planned := m.ledger.keys.get(key), p.holdings().keys.get(key)
 	held.add(&planned, 1)
 	return held
 }
 
-func (m *Machine) userQuota(user string) (maxJobs, maxBytes int64) {
+func (m *machine) userQuota(user string) (maxJobs, maxBytes int64) {
 	maxJobs, maxBytes = m.settings.GetMaxJobsPerUser(), m.settings.GetMaxBytesPerUser()
 	if own, ok := m.userSettings.Get(user); ok {
 		maxJobs, maxBytes = inherited(maxJobs, own.MaxJobs), inherited(maxBytes, own.MaxBytes)
@@ -125,7 +125,7 @@ func (m *Machine) userQuota(user string) (maxJobs, maxBytes int64) {
 	return maxJobs, maxBytes
 }
 
-func (m *Machine) checkUserQuota(d *demand) *logv1.Refusal {
+func (m *machine) checkUserQuota(d *demand) *logv1.Refusal {
 	maxJobs, maxBytes := m.userQuota(d.user)
 	if maxJobs == 0 && maxBytes == 0 {
 		return nil
@@ -134,7 +134,7 @@ func (m *Machine) checkUserQuota(d *demand) *logv1.Refusal {
 	return exceedsJobs("user", d.user, &held, &d.adds, maxJobs, maxBytes)
 }
 
-func (m *Machine) checkQueueQuota(d *demand) *logv1.Refusal {
+func (m *machine) checkQueueQuota(d *demand) *logv1.Refusal {
 	q := m.liveQueue(d.queue)
 	if q == nil {
 		return nil
@@ -149,7 +149,7 @@ func (m *Machine) checkQueueQuota(d *demand) *logv1.Refusal {
 	return exceedsJobs("queue", d.queue, &held, &d.adds, s.GetMaxJobs(), s.GetMaxBytes())
 }
 
-func (m *Machine) checkKeyQuota(who party, asked *holding) *logv1.Refusal {
+func (m *machine) checkKeyQuota(who party, asked *holding) *logv1.Refusal {
 	q := who.key.GetQuota()
 	if q == nil {
 		return nil
@@ -174,7 +174,7 @@ func (f *facts) reserveOf(most int64) int64 {
 func littleOf(reserve int64) int64 { return max(reserve/10, 2) }
 
 // checkReserves is checkReserve for each bound of which something is asked.
-func (m *Machine) checkReserves(who party, asked *holding) *logv1.Refusal {
+func (m *machine) checkReserves(who party, asked *holding) *logv1.Refusal {
 	if m.settings.GetReservePercent() == 0 {
 		return nil
 	}
@@ -194,7 +194,7 @@ func (m *Machine) checkReserves(who party, asked *holding) *logv1.Refusal {
 
 // checkReserve refuses a party that asks for part of the reserve of a bound, and would hold more than
 // a little of that bound.
-func (m *Machine) checkReserve(who party, limit string, used, asked, most int64) *logv1.Refusal {
+func (m *machine) checkReserve(who party, limit string, used, asked, most int64) *logv1.Refusal {
 	if !m.reachesReserve(used, asked, most) {
 		return nil
 	}
@@ -211,12 +211,12 @@ func (m *Machine) checkReserve(who party, limit string, used, asked, most int64)
 	return m.keepReserve(limit, used, most, "key", who.key.GetName(), held.of(limit), asked)
 }
 
-func (m *Machine) reachesReserve(used, asked, most int64) bool {
+func (m *machine) reachesReserve(used, asked, most int64) bool {
 	reserve := m.reserveOf(most)
 	return asked > 0 && reserve > 0 && used+asked > most-reserve
 }
 
-func (m *Machine) keepReserve(limit string, used, most int64, of, name string, held, asked int64) *logv1.Refusal {
+func (m *machine) keepReserve(limit string, used, most int64, of, name string, held, asked int64) *logv1.Refusal {
 	reserve := m.reserveOf(most)
 	if held+asked <= littleOf(reserve) {
 		return nil
@@ -226,13 +226,13 @@ func (m *Machine) keepReserve(limit string, used, most int64, of, name string, h
 }
 
 // checkGrowth checks something other than a job against the key's quota and the reserve.
-func (m *Machine) checkGrowth(who party, asked *holding) *logv1.Refusal {
+func (m *machine) checkGrowth(who party, asked *holding) *logv1.Refusal {
 	return firstOf(m.checkKeyQuota(who, asked), m.checkReserves(who, asked))
 }
 
 // roomForSession checks one more session of the sender. Workers without a key may use the reserve,
 // so that clients without one cannot lock them out.
-func (m *Machine) roomForSession(worker bool) *logv1.Refusal {
+func (m *machine) roomForSession(worker bool) *logv1.Refusal {
 	used, most := int64(m.sessions.Len()), m.settings.GetMaxSessions()
 	if refusal := full(limitSessions, used, most); refusal != nil {
 		return refusal
@@ -251,7 +251,7 @@ const (
 )
 
 // roomForScope checks a scope that no worker has yet, for a worker of the sender.
-func (m *Machine) roomForScope() *logv1.Refusal {
+func (m *machine) roomForScope() *logv1.Refusal {
 	used, k := int64(m.board.Scopes()), m.batch.key
 	refusal := full(limitScopes, used, mostScopes)
 	if k == nil || refusal == nil && !m.reachesReserve(used, 1, mostScopes) {
@@ -271,7 +271,7 @@ func (m *Machine) roomForScope() *logv1.Refusal {
 
 // roomForAnswer refuses a numbered command of a key whose sessions keep so many stored answers that
 // these alone are more than a little of the reserve. Workers are spared: they drain the state.
-func (m *Machine) roomForAnswer(c *logv1.Command) *logv1.Refusal {
+func (m *machine) roomForAnswer(c *logv1.Command) *logv1.Refusal {
 	most, k := m.settings.GetMaxStateBytes(), m.batch.key
 	if k == nil || !m.reachesReserve(m.bytes, 1, most) || isEarly(c) || c.GetClaim() != nil {
 		return nil

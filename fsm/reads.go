@@ -11,9 +11,8 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// Insight is the state of one index for questions that take longer than Apply may wait. It may be used on another goroutine while the
-// machine goes on, by one caller at a time.
-type Insight struct {
+// insight is the implementation of [Insight].
+type insight struct {
 	facts
 	roll         *scheduler.Roll
 	excluded     *btree.BTreeG[lapse]
@@ -32,40 +31,30 @@ type Insight struct {
 // looksPerPace is the work between two calls of the function given to Pace: about 0.2 ms.
 const looksPerPace = 2048
 
-// Pace makes searches, counts and Usage call f at short intervals, so that f can delay them. Once f
-// returns false, they all return early, with results that must be discarded.
-func (i *Insight) Pace(f func() (more bool)) { i.pace = f }
+func (i *insight) Pace(f func() (more bool)) { i.pace = f }
 
-// Looks is the work that searches, counts and Usage have done so far, in jobs read.
-func (i *Insight) Looks() int { return i.looks }
+func (i *insight) Looks() int { return i.looks }
 
 // spend counts work, and reports whether to continue.
-func (i *Insight) spend(looks int) bool {
+func (i *insight) spend(looks int) bool {
 	if i.looks += looks; i.looks >= i.pacedAt+looksPerPace && i.pace != nil && !i.abandoned {
 		i.pacedAt, i.abandoned = i.looks, !i.pace()
 	}
 	return !i.abandoned
 }
 
-// Insight returns a copy-on-write view of the state, which takes microseconds. It must not run
-// concurrently with Apply, Snapshot or another Insight.
-func (m *Machine) Insight() *Insight {
-	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), servers: m.servers.Copy(),
+func (m *machine) Insight() *insight {
+	return &insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), servers: m.servers.Copy(),
 		coordinators: m.coordinators.Copy(), history: m.history.Copy(), keptByTime: m.keptByTime.Copy(), limits: m.Limits()}
 }
 
-// Index is the log index of the insight.
-func (i *Insight) Index() uint64 { return i.index }
+func (i *insight) Index() uint64 { return i.index }
 
-// Clock is the machine's wall clock, in Unix ms.
-func (i *Insight) Clock() int64 { return i.wall }
+func (i *insight) Clock() int64 { return i.wall }
 
-// Epoch of the machine.
-func (i *Insight) Epoch() uint32 { return i.epoch }
+func (i *insight) Epoch() uint32 { return i.epoch }
 
-// Ended visits the final jobs that ended at or after an instant and before another one, in the order of their ends. A message has no payload, is valid
-// during the visit alone, and must not be changed.
-func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
+func (i *insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
 	room := jobstore.NewRecord()
 	for from := (stamp{at: fromMs}); ; {
 		s, any := i.history.From(from)
@@ -83,7 +72,7 @@ func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
 }
 
 // reader is a machine without anything derived, for what needs facts alone.
-func (i *Insight) reader() *Machine { return &Machine{facts: i.facts} }
+func (i *insight) reader() *machine { return &machine{facts: i.facts} }
 
 // Peek is what a claim would find now.
 type Peek uint8
@@ -102,8 +91,7 @@ func (p Peek) String() string {
 	return [...]string{"nothing", "job", "at_capacity", "draining", "refused"}[p]
 }
 
-// Peek says whether a claim of this lane would find something now. It changes nothing.
-func (m *Machine) Peek(id SessionID, lane uint32) Peek {
+func (m *machine) Peek(id SessionID, lane uint32) Peek {
 	s, ok := m.sessions.Get(uint64(id))
 	if !ok {
 		return PeekRefused
@@ -123,8 +111,7 @@ func (m *Machine) Peek(id SessionID, lane uint32) Peek {
 	return PeekNothing
 }
 
-// Offer is the most that a lane can take now, for parking its claim. A hold or a back-off can leave it less. False: it cannot claim.
-func (m *Machine) Offer(id SessionID, lane uint32) (scheduler.Offer, bool) {
+func (m *machine) Offer(id SessionID, lane uint32) (scheduler.Offer, bool) {
 	s, live, ok := m.claimable(LaneRef{id, lane})
 	if !ok {
 		return scheduler.Offer{}, false
@@ -134,8 +121,7 @@ func (m *Machine) Offer(id SessionID, lane uint32) (scheduler.Offer, bool) {
 	return o, true
 }
 
-// Job returns a job. The message must not be changed.
-func (m *Machine) Job(id JobID) (*logv1.Job, bool) {
+func (m *machine) Job(id JobID) (*logv1.Job, bool) {
 	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return nil, false
@@ -143,8 +129,7 @@ func (m *Machine) Job(id JobID) (*logv1.Job, bool) {
 	return m.jobs.Whole(rec), true
 }
 
-// Queue returns a queue with its counts.
-func (m *Machine) Queue(name string) (*logv1.Queue, bool) {
+func (m *machine) Queue(name string) (*logv1.Queue, bool) {
 	rec, ok := m.queue(name)
 	if !ok {
 		return nil, false
@@ -152,8 +137,7 @@ func (m *Machine) Queue(name string) (*logv1.Queue, bool) {
 	return m.queueView(rec), true
 }
 
-// Queues lists all queues by name.
-func (m *Machine) Queues() []*logv1.Queue {
+func (m *machine) Queues() []*logv1.Queue {
 	out := make([]*logv1.Queue, 0, m.queuesThere())
 	m.queues.Scan(func(_ string, rec *logv1.QueueRecord) bool {
 		if !rec.GetDeleted() {
@@ -164,8 +148,7 @@ func (m *Machine) Queues() []*logv1.Queue {
 	return out
 }
 
-// Settings of the cluster; those that came after the first release are unset until they are changed. The message must not be changed.
-func (m *Machine) Settings() *logv1.Settings { return m.settings }
+func (m *machine) Settings() *logv1.Settings { return m.settings }
 
 // LaneView is a lane and what is in use of it.
 type LaneView struct {
@@ -203,8 +186,7 @@ type WorkerView struct {
 	Resumable bool
 }
 
-// Workers lists live workers with session numbers above after.
-func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
+func (m *machine) Workers(after SessionID, limit int) []WorkerView {
 	var out []WorkerView
 	m.sessions.Ascend(uint64(after)+1, func(id uint64, s *session) bool {
 		if len(out) >= limit {
@@ -230,8 +212,7 @@ func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
 	return out
 }
 
-// Rules is the highest of all batches so far.
-func (m *Machine) Rules() uint32 { return m.rules }
+func (m *machine) Rules() uint32 { return m.rules }
 
 // Totals counts what the state holds.
 type Totals struct {
@@ -243,24 +224,19 @@ type Totals struct {
 	Enqueued, Claimed, Finished uint64
 }
 
-// Totals counts what the state holds.
-func (m *Machine) Totals() Totals {
+func (m *machine) Totals() Totals {
 	return Totals{Jobs: m.jobs.Active, Final: m.jobs.Final, Claims: m.claims.Len(), Sessions: m.sessions.Len(), Queues: int(m.queuesThere()),
 		Users: m.users.Len(), Keys: m.keys.Len(), Bytes: m.bytes,
 		Workers: len(m.byName), Enqueued: m.lastJob - m.skippedJobs, Claimed: m.lastClaim, Finished: m.finished}
 }
 
-// LastFence is the highest fence of this epoch so far.
-func (m *Machine) LastFence() Fence { return Fence(uint64(m.epoch)<<fenceBits | m.lastClaim) }
+func (m *machine) LastFence() Fence { return Fence(uint64(m.epoch)<<fenceBits | m.lastClaim) }
 
-// Nodes lists the recorded nodes by id.
-func (m *Machine) Nodes() []*logv1.SetNode { return m.nodes.Values() }
+func (m *machine) Nodes() []*logv1.SetNode { return m.nodes.Values() }
 
-// HasSessions: a session lives, so the lease clock must go on.
-func (m *Machine) HasSessions() bool { return m.sessions.Len() > 0 }
+func (m *machine) HasSessions() bool { return m.sessions.Len() > 0 }
 
-// Line that gave a job its live or last claim: that of its queue, or "*"; empty: it is not known, or there was none.
-func (i *Insight) Line(j *logv1.Job) string {
+func (i *insight) Line(j *logv1.Job) string {
 	if j.GetFence() == 0 {
 		return ""
 	}
@@ -284,8 +260,7 @@ func (i *Insight) Line(j *logv1.Job) string {
 	return ""
 }
 
-// Job returns a job. The message must not be changed.
-func (i *Insight) Job(id JobID) (*logv1.Job, bool) {
+func (i *insight) Job(id JobID) (*logv1.Job, bool) {
 	rec, ok := i.jobs.Find(uint64(id))
 	if !ok {
 		return nil, false
@@ -293,8 +268,7 @@ func (i *Insight) Job(id JobID) (*logv1.Job, bool) {
 	return i.jobs.Whole(rec), true
 }
 
-// Steps of a job's past, oldest first; without one: none were kept, or there is no such job.
-func (i *Insight) Steps(id JobID) *logv1.Steps {
+func (i *insight) Steps(id JobID) *logv1.Steps {
 	rec, ok := i.jobs.Find(uint64(id))
 	if !ok {
 		return &logv1.Steps{}
@@ -310,8 +284,7 @@ func decodeSteps(rec *jobRec) *logv1.Steps {
 	return out
 }
 
-// PastTurns gives the newest claims through the line of a queue, at most n, oldest first, as far as they are kept.
-func (m *Machine) PastTurns(queue string, n int) (list []*logv1.DecisionRecord) {
+func (m *machine) PastTurns(queue string, n int) (list []*logv1.DecisionRecord) {
 	m.decisions.Reverse(func(_ uint64, d *logv1.DecisionRecord) bool {
 		if len(list) == n {
 			return false

@@ -121,7 +121,7 @@ func follows(j *logv1.Job) bool {
 
 // announce starts to tell everything that waits for a place its new status. It must be called whenever
 // that changes, because a pending announcement is trusted to be current.
-func (m *Machine) announce(s status) {
+func (m *machine) announce(s status) {
 	v, pending := m.queuedVisit(s.origin, announces)
 	if pending || s.batch != 0 || m.hasDependents(s.origin) {
 		m.pushVisit(visit{kind: announces, status: s, renews: v.renews, walk: v.walk})
@@ -132,7 +132,7 @@ func (m *Machine) announce(s status) {
 }
 
 // announceTo has a new job told an outcome. An announcement that is under way reaches it anyway.
-func (m *Machine) announceTo(dependent uint64, s status) {
+func (m *machine) announceTo(dependent uint64, s status) {
 	if m.rules < RepairRules {
 		m.pushFollowUp(followUp{job: s.origin, outcome: s.outcome})
 	} else if s.batch = 0; !m.isQueued(s.origin, announces) {
@@ -141,7 +141,7 @@ func (m *Machine) announceTo(dependent uint64, s status) {
 }
 
 // tellBatches tells a member's batch its status immediately, and each outer batch that this concerns.
-func (m *Machine) tellBatches(s status) {
+func (m *machine) tellBatches(s status) {
 	for range maxToldBatches {
 		var r recount
 		changed := s.batch != 0 && m.tellBatch(&r, s)
@@ -154,7 +154,7 @@ func (m *Machine) tellBatches(s status) {
 }
 
 // tellBatch reports whether the batch had finished, and its status has changed.
-func (m *Machine) tellBatch(r *recount, s status) (changed bool) {
+func (m *machine) tellBatch(r *recount, s status) (changed bool) {
 	if s.outcome == succeeded && m.isQueued(s.origin, visitsDependents) {
 		s.outcome = none // the repair may still bring back other members
 	}
@@ -169,7 +169,7 @@ func (m *Machine) tellBatch(r *recount, s status) (changed bool) {
 }
 
 // tellDependent tells a job that names the visit's origin in after.
-func (m *Machine) tellDependent(r *recount, v *visit, dependent uint64) {
+func (m *machine) tellDependent(r *recount, v *visit, dependent uint64) {
 	m.loadRecount(r, dependent)
 	isCallback := r.old.Job.Limits.GetCallback()
 	m.tell(r, v.status, true)
@@ -179,7 +179,7 @@ func (m *Machine) tellDependent(r *recount, v *visit, dependent uint64) {
 }
 
 // loadRecount makes r the recount of the current job of an origin, and reports whether there is one.
-func (m *Machine) loadRecount(r *recount, origin uint64) (stored bool) {
+func (m *machine) loadRecount(r *recount, origin uint64) (stored bool) {
 	if r.rec != nil && originOf(r.rec.Job) == origin {
 		return true
 	}
@@ -190,7 +190,7 @@ func (m *Machine) loadRecount(r *recount, origin uint64) (stored bool) {
 
 // tell makes the job that r has loaded count a status. An outcome that the job does not accept cancels
 // it if cancels is set. tell reports whether the job had finished, and its own status has changed.
-func (m *Machine) tell(r *recount, s status, cancels bool) (changed bool) {
+func (m *machine) tell(r *recount, s status, cancels bool) (changed bool) {
 	old := r.old
 	if !follows(old.Job) || m.countedBy(originOf(old.Job), &s) == s.counted() {
 		return false
@@ -226,7 +226,7 @@ func (m *Machine) tell(r *recount, s status, cancels bool) (changed bool) {
 }
 
 // countStatus makes an edit with its own copy of the counts agree with a status.
-func (m *Machine) countStatus(j *logv1.Job, s status) (changed bool) {
+func (m *machine) countStatus(j *logv1.Job, s status) (changed bool) {
 	origin := originOf(j)
 	was, now := m.countedBy(origin, &s), s.counted()
 	if was == now {
@@ -251,7 +251,7 @@ func (m *Machine) countStatus(j *logv1.Job, s status) (changed bool) {
 
 // catchUp makes an edit count the announcements that have not reached it yet, so that no decision
 // depends on how far the follow-ups are behind. It returns a new outcome that the job does not accept.
-func (m *Machine) catchUp(j *logv1.Job) (cause counted) {
+func (m *machine) catchUp(j *logv1.Job) (cause counted) {
 	if len(m.queued) == 0 {
 		return cause
 	}
@@ -267,7 +267,7 @@ func (m *Machine) catchUp(j *logv1.Job) (cause counted) {
 
 // caughtUp is catchUp for a job whose start time has come. It returns the job's record, or nil if the
 // job waits again or was cancelled.
-func (m *Machine) caughtUp(old *jobRec) *jobRec {
+func (m *machine) caughtUp(old *jobRec) *jobRec {
 	if len(m.queued) == 0 || !follows(old.Job) {
 		return old
 	}
@@ -280,7 +280,7 @@ func (m *Machine) caughtUp(old *jobRec) *jobRec {
 
 // advance stores an edit of a scheduled job with its own copy of the counts. It cancels the job for a
 // cause, or lets it run if it has nothing left to wait for.
-func (m *Machine) advance(old, rec *jobRec, cause counted) {
+func (m *machine) advance(old, rec *jobRec, cause counted) {
 	j := rec.Job
 	if l := j.Lineage; l.GetRepairing() {
 		if cause = (counted{}); !l.Recounting && !m.lacksNeed(j) {
@@ -306,7 +306,7 @@ func (m *Machine) advance(old, rec *jobRec, cause counted) {
 }
 
 // cancelFor stores an edit of a scheduled job as cancelled by what happened to a prerequisite.
-func (m *Machine) cancelFor(old, rec *jobRec, prerequisite uint64, happened string) {
+func (m *machine) cancelFor(old, rec *jobRec, prerequisite uint64, happened string) {
 	j := rec.Job
 	j.Prerequisites.Cause, j.Error = prerequisite, "cancelled: prerequisite job "+number(prerequisite)+" "+happened
 	if prerequisite == 0 {

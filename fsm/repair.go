@@ -47,26 +47,24 @@ func (r *RepairReport) refused(job uint64, why *logv1.Refusal) {
 	}
 }
 
-// Repair returns the report of a repair by the number in its result, and whether the repair has ended.
-// The report is empty once 1,024 newer repairs have begun.
-func (m *Machine) Repair(number uint64) (report RepairReport, ended bool) {
+func (m *machine) Repair(number uint64) (report RepairReport, ended bool) {
 	report, _ = m.repairs.Get(number)
 	return report, m.repairWork[number] == 0
 }
 
 // nextRepair returns the number of a repair, which keepReport must follow unless it changes nothing.
-func (m *Machine) nextRepair() uint64 {
+func (m *machine) nextRepair() uint64 {
 	last, _, _ := m.repairs.Max()
 	return last + 1
 }
 
-func (m *Machine) keepReport(number uint64, r RepairReport) {
+func (m *machine) keepReport(number uint64, r RepairReport) {
 	if m.repairs.Set(number, r); m.repairs.Len() > maxRepairReports {
 		m.repairs.PopMin()
 	}
 }
 
-func (m *Machine) report(w walk, job uint64, refusal *logv1.Refusal) {
+func (m *machine) report(w walk, job uint64, refusal *logv1.Refusal) {
 	r, ok := m.repairs.Get(w.repair)
 	if !ok {
 		return
@@ -79,7 +77,7 @@ func (m *Machine) report(w walk, job uint64, refusal *logv1.Refusal) {
 	m.repairs.Set(w.repair, r)
 }
 
-func (m *Machine) repair(r *logv1.Retry, res *logv1.Result) {
+func (m *machine) repair(r *logv1.Retry, res *logv1.Result) {
 	if r.GetPayload() != nil {
 		res.Refusal = invalid("payload", "set", "no payload in a repair; retry the job with it first")
 		return
@@ -123,12 +121,12 @@ func (f *facts) repaired(id uint64) (*jobRec, *logv1.Refusal) {
 	return rec, refusal
 }
 
-func (m *Machine) walkFrom(repair uint64, j *logv1.Job) walk {
+func (m *machine) walkFrom(repair uint64, j *logv1.Job) walk {
 	return walk{by: m.batch.by, repair: repair, user: j.User, root: originOf(j)}
 }
 
 // repairNamed starts a repair at a job that the caller names, and returns the job in its place.
-func (m *Machine) repairNamed(repair, id uint64) (current uint64, deduplicated bool, refusal *logv1.Refusal) {
+func (m *machine) repairNamed(repair, id uint64) (current uint64, deduplicated bool, refusal *logv1.Refusal) {
 	rec, refusal := m.repaired(id)
 	if refusal != nil {
 		return 0, false, refusal
@@ -146,7 +144,7 @@ func (m *Machine) repairNamed(repair, id uint64) (current uint64, deduplicated b
 }
 
 // retryForRepair retries a job whatever its prerequisites' outcomes, and continues in both directions.
-func (m *Machine) retryForRepair(w walk, old *jobRec, scope logv1.RetryScope) (uint64, *logv1.Refusal) {
+func (m *machine) retryForRepair(w walk, old *jobRec, scope logv1.RetryScope) (uint64, *logv1.Refusal) {
 	j, refusal := m.replaceForRepair(w, old, func(l *logv1.Lineage) {
 		l.NeedsRepair, l.Recounting = w.repair, hasNeeds(old.Job)
 		l.Repairing = l.Recounting && scope != retriesNone
@@ -157,7 +155,7 @@ func (m *Machine) retryForRepair(w walk, old *jobRec, scope logv1.RetryScope) (u
 	return j.GetId(), refusal
 }
 
-func (m *Machine) replaceForRepair(w walk, old *jobRec, hold func(*logv1.Lineage)) (*logv1.Job, *logv1.Refusal) {
+func (m *machine) replaceForRepair(w walk, old *jobRec, hold func(*logv1.Lineage)) (*logv1.Job, *logv1.Refusal) {
 	j, refusal := m.replace(old, retryRequest{}, logv1.StepKind_STEP_KIND_REPAIRED, func(retry *logv1.Job) {
 		retry.DueMs, retry.Lineage.DependentsRepair = m.futureStart(old.Job), w.repair
 		hold(retry.Lineage)
@@ -169,7 +167,7 @@ func (m *Machine) replaceForRepair(w walk, old *jobRec, hold func(*logv1.Lineage
 }
 
 // descend queues the visit of a job's prerequisites, and returns its new record.
-func (m *Machine) descend(w walk, old *jobRec) *jobRec {
+func (m *machine) descend(w walk, old *jobRec) *jobRec {
 	m.pushVisit(visit{kind: visitsNeeds, status: status{origin: originOf(old.Job)}, walk: w, scope: retriesAll})
 	if old.Job.Lineage.GetRepairing() {
 		m.countUndecided(old.Job, -1)
@@ -182,7 +180,7 @@ func (m *Machine) descend(w walk, old *jobRec) *jobRec {
 }
 
 // ascend queues the visit of the dependents of an earlier retry that is unfinished or has succeeded.
-func (m *Machine) ascend(w walk, old *jobRec) {
+func (m *machine) ascend(w walk, old *jobRec) {
 	if j := old.Job; isRetryInPlace(j) && !isUnsuccessful(j.State) && j.Lineage.DependentsRepair < w.repair {
 		m.annotate(old, 0, func(l *logv1.Lineage) { l.DependentsRepair = w.repair })
 		if m.pushDependents(w, j); j.State == succeeded {
@@ -192,20 +190,20 @@ func (m *Machine) ascend(w walk, old *jobRec) {
 	}
 }
 
-func (m *Machine) pushDependents(w walk, j *logv1.Job) {
+func (m *machine) pushDependents(w walk, j *logv1.Job) {
 	if s := (status{origin: originOf(j), batch: j.Limits.GetBatch()}); s.batch != 0 || m.hasDependents(s.origin) || j.Resume.GetAttached() {
 		m.pushVisit(visit{kind: visitsDependents, status: s, walk: w, renews: true})
 	}
 }
 
 // isStopped reports whether the job at which a walk began has been cancelled on purpose since.
-func (m *Machine) isStopped(w walk) bool {
+func (m *machine) isStopped(w walk) bool {
 	rec, ok := m.current(w.root)
 	return ok && rec.Job.State == cancelled && (!rec.Job.Lineage.GetRecoverable() || rec.Job.Prerequisites.GetCause() == 0)
 }
 
 // visitNeeds is one turn of visitsNeeds.
-func (m *Machine) visitNeeds(v *visit, until int) (done bool) {
+func (m *machine) visitNeeds(v *visit, until int) (done bool) {
 	rec, _ := m.current(v.origin)
 	j := rec.Job
 	if m.batch.followed++; v.scope != retriesNone && m.isStopped(v.walk) {
@@ -242,7 +240,7 @@ func (m *Machine) visitNeeds(v *visit, until int) (done bool) {
 }
 
 // visitNeed visits one prerequisite of j, and reports whether it is stored.
-func (m *Machine) visitNeed(v *visit, j *logv1.Job, origin uint64) (stored bool) {
+func (m *machine) visitNeed(v *visit, j *logv1.Job, origin uint64) (stored bool) {
 	rec, stored := m.current(origin)
 	if !stored {
 		return false
@@ -261,7 +259,7 @@ func (m *Machine) visitNeed(v *visit, j *logv1.Job, origin uint64) (stored bool)
 // recountNeed brings the counts of a new retry up to date. An outcome cancels the retry only if it was
 // waiting for it, or if it is that of another retry in a bulk: the job's prerequisite could fail again
 // between two log entries of the request.
-func (m *Machine) recountNeed(v *visit, s status) {
+func (m *machine) recountNeed(v *visit, s status) {
 	var r recount
 	if s.batch == v.origin && s.outcome == succeeded && m.isQueued(s.origin, visitsDependents) {
 		s.outcome = none // as in tellBatch
@@ -278,7 +276,7 @@ func (m *Machine) recountNeed(v *visit, s status) {
 }
 
 // need repairs a job that the caller did not name. It returns why the job must not be retried, or nil.
-func (m *Machine) need(w walk, rec *jobRec) (obstacle *logv1.Refusal) {
+func (m *machine) need(w walk, rec *jobRec) (obstacle *logv1.Refusal) {
 	action, obstacle := m.actionFor(rec.Job, false)
 	switch action {
 	case descendInto:
@@ -293,7 +291,7 @@ func (m *Machine) need(w walk, rec *jobRec) (obstacle *logv1.Refusal) {
 }
 
 // visitDependents is one turn of visitsDependents.
-func (m *Machine) visitDependents(v *visit, until int) (done bool) {
+func (m *machine) visitDependents(v *visit, until int) (done bool) {
 	rec, _ := m.current(v.origin)
 	m.batch.followed++
 	continues := !isUnsuccessful(rec.Job.State) && !mayBeCancelled(rec.Job) && !m.isStopped(v.walk) // callbacks are copied in any case
@@ -327,7 +325,7 @@ func (m *Machine) visitDependents(v *visit, until int) (done bool) {
 func mayBeCancelled(j *logv1.Job) bool { return j.Lineage.GetRepairing() && !accepts(j.Limits, failed) }
 
 // bringBack retries a job that a failure cancelled, once it has no unsuccessful prerequisite left.
-func (m *Machine) bringBack(w walk, old *jobRec) {
+func (m *machine) bringBack(w walk, old *jobRec) {
 	if !isCancelledByFailure(old.Job) {
 		return
 	}
@@ -348,7 +346,7 @@ func (m *Machine) bringBack(w walk, old *jobRec) {
 
 // lacksNeed reports whether a job has an unsuccessful prerequisite. The counts do not suffice, because
 // they have such a job as unfinished until its tree and its claim have ended.
-func (m *Machine) lacksNeed(j *logv1.Job) bool {
+func (m *machine) lacksNeed(j *logv1.Job) bool {
 	return unsuccessfulOf(j.Prerequisites) > 0 || m.failedMembers[originOf(j)] > 0 || slices.ContainsFunc(j.Limits.GetAfter(), func(origin uint64) bool {
 		retry, _ := m.currents.Get(origin)
 		if !contained(m.edges, edge{origin, originOf(j)}) {
@@ -360,14 +358,14 @@ func (m *Machine) lacksNeed(j *logv1.Job) bool {
 }
 
 // countFailedMember counts a current job that has become unsuccessful (by 1), or was replaced or deleted (by -1).
-func (m *Machine) countFailedMember(j *logv1.Job, by int64) {
+func (m *machine) countFailedMember(j *logv1.Job, by int64) {
 	if isUnsuccessful(j.State) && j.Limits.GetBatch() != 0 {
 		tally(m.failedMembers, j.Limits.GetBatch(), by)
 	}
 }
 
 // onBehalf runs the automatic retry of a job with the rights and quotas that the caller has now.
-func (m *Machine) onBehalf(w walk, old *jobRec, retry func() *logv1.Refusal) {
+func (m *machine) onBehalf(w walk, old *jobRec, retry func() *logv1.Refusal) {
 	j, by, key := old.Job, m.batch.by, m.batch.key
 	m.batch.followed += retryWork + len(j.Limits.GetAfter())/itemsPerWeight + old.Payload/retryBytesPerWork
 	var refusal *logv1.Refusal

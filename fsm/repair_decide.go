@@ -21,7 +21,7 @@ func undecidedLess(a, b undecided) bool {
 	return a.user < b.user || a.user == b.user && a.origin < b.origin
 }
 
-func (m *Machine) countUndecided(j *logv1.Job, by int64) {
+func (m *machine) countUndecided(j *logv1.Job, by int64) {
 	if tally(m.repairWork, j.Lineage.NeedsRepair, by); by > 0 {
 		m.undecided.Set(undecided{j.User, originOf(j)})
 	} else {
@@ -30,7 +30,7 @@ func (m *Machine) countUndecided(j *logv1.Job, by int64) {
 }
 
 // decideToRun is for the edit of an undecided retry that its prerequisites no longer stop.
-func (m *Machine) decideToRun(j *logv1.Job) {
+func (m *machine) decideToRun(j *logv1.Job) {
 	if mayBeCancelled(j) {
 		w := walk{by: j.By, repair: j.Lineage.NeedsRepair, user: j.User, root: originOf(j)}
 		if v, pending := m.queuedVisit(originOf(j), visitsDependents); pending {
@@ -42,7 +42,7 @@ func (m *Machine) decideToRun(j *logv1.Job) {
 }
 
 // stopRepairing is for an edit that is decided, in either way.
-func (m *Machine) stopRepairing(j *logv1.Job) {
+func (m *machine) stopRepairing(j *logv1.Job) {
 	if j.Lineage.GetRepairing() {
 		m.countUndecided(j, -1)
 		editLineage(j).Repairing = false
@@ -50,7 +50,7 @@ func (m *Machine) stopRepairing(j *logv1.Job) {
 }
 
 // concludeIfIdle queues the decision of a user's next undecided retry, unless a repair is under way.
-func (m *Machine) concludeIfIdle(user string) {
+func (m *machine) concludeIfIdle(user string) {
 	if m.walks[user] > 0 {
 		return
 	}
@@ -63,7 +63,7 @@ func (m *Machine) concludeIfIdle(user string) {
 }
 
 // conclude cancels an undecided retry, or lets it run if it accepts any outcome.
-func (m *Machine) conclude(v *visit) {
+func (m *machine) conclude(v *visit) {
 	old, ok := m.current(v.origin)
 	if !ok || !old.Job.Lineage.GetRepairing() || m.walks[v.user] > 0 {
 		return

@@ -6,10 +6,10 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// RepairPlan is the dry run of a repair. It does not check quotas or rights.
-type RepairPlan struct {
-	RepairReport
-	insight *Insight
+// repairPlan is the implementation of [RepairPlan].
+type repairPlan struct {
+	*RepairReport
+	insight *insight
 	each    func(*logv1.Job)
 	todo    []func()
 
@@ -18,16 +18,12 @@ type RepairPlan struct {
 	fixed                        map[uint64]uint64 // how many of its unsuccessful prerequisites are retried
 }
 
-// PlanRepair begins a dry run, to which Add adds jobs. each is called with every job that would be
-// retried or copied. That job may lack its payload, and must not be changed.
-func (i *Insight) PlanRepair(each func(*logv1.Job)) *RepairPlan {
-	return &RepairPlan{insight: i, each: each, retried: map[uint64]bool{}, descended: map[uint64]bool{}, ascended: map[uint64]bool{},
+func (i *insight) PlanRepair(report *RepairReport, each func(*logv1.Job)) *repairPlan {
+	return &repairPlan{RepairReport: report, insight: i, each: each, retried: map[uint64]bool{}, descended: map[uint64]bool{}, ascended: map[uint64]bool{},
 		fixed: map[uint64]uint64{}}
 }
 
-// Add plans the repair of a job that the caller names, or that a filter selected. It returns why that
-// job cannot be repaired, or nil.
-func (p *RepairPlan) Add(id JobID, named bool) *logv1.Refusal {
+func (p *repairPlan) Add(id JobID, named bool) *logv1.Refusal {
 	find := p.insight.retried
 	if named {
 		find = p.insight.repaired
@@ -56,7 +52,7 @@ func (p *RepairPlan) Add(id JobID, named bool) *logv1.Refusal {
 	return nil
 }
 
-func (p *RepairPlan) need(j *logv1.Job) *logv1.Refusal {
+func (p *repairPlan) need(j *logv1.Job) *logv1.Refusal {
 	action, obstacle := p.insight.actionFor(j, p.retried[j.Limits.GetBatch()])
 	switch {
 	case p.retried[originOf(j)]:
@@ -70,7 +66,7 @@ func (p *RepairPlan) need(j *logv1.Job) *logv1.Refusal {
 	return obstacle
 }
 
-func (p *RepairPlan) descend(j *logv1.Job, scope logv1.RetryScope) {
+func (p *repairPlan) descend(j *logv1.Job, scope logv1.RetryScope) {
 	origin := originOf(j)
 	if p.descended[origin] || scope == retriesNone || !hasNeeds(j) {
 		return
@@ -105,14 +101,14 @@ func (p *RepairPlan) descend(j *logv1.Job, scope logv1.RetryScope) {
 
 // later runs a step for the current job of an origin. The step does not hold the job meanwhile, as
 // there can be a million.
-func (p *RepairPlan) later(origin uint64, step func(*logv1.Job)) {
+func (p *repairPlan) later(origin uint64, step func(*logv1.Job)) {
 	p.todo = append(p.todo, func() {
 		rec, _ := p.insight.current(origin)
 		step(rec.Job)
 	})
 }
 
-func (p *RepairPlan) retry(j *logv1.Job) {
+func (p *repairPlan) retry(j *logv1.Job) {
 	if p.retried[originOf(j)] {
 		return
 	}
@@ -122,14 +118,14 @@ func (p *RepairPlan) retry(j *logv1.Job) {
 	p.later(originOf(j), p.visitDependents)
 }
 
-func (p *RepairPlan) ascend(j *logv1.Job) {
+func (p *repairPlan) ascend(j *logv1.Job) {
 	if origin := originOf(j); isRetryInPlace(j) && !isUnsuccessful(j.State) && !p.ascended[origin] {
 		p.ascended[origin] = true
 		p.later(origin, p.visitDependents)
 	}
 }
 
-func (p *RepairPlan) visitDependents(j *logv1.Job) {
+func (p *repairPlan) visitDependents(j *logv1.Job) {
 	s := p.insight.placeStatus(j)
 	if p.retried[s.origin] {
 		s.job = 0 // no callback has counted the retry
@@ -160,12 +156,12 @@ func (p *RepairPlan) visitDependents(j *logv1.Job) {
 	edgesFrom(p.insight.dependents, s.origin, 0)(one)
 }
 
-func (p *RepairPlan) bringBack(j *logv1.Job) {
+func (p *repairPlan) bringBack(j *logv1.Job) {
 	if !isCancelledByFailure(j) || p.retried[originOf(j)] || p.fixed[originOf(j)] < unsuccessfulOf(j.Prerequisites) ||
 		p.insight.obstacleOf(j, p.retried[j.Limits.GetBatch()]) != nil {
 		return
 	}
-	for id := range p.insight.needsOf(j) { // as Machine.lacksNeed
+	for id := range p.insight.needsOf(j) { // as machine.lacksNeed
 		if j.Prerequisites.Unfinished == 0 {
 			break
 		}

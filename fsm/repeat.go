@@ -30,7 +30,7 @@ func answerBytes(res *logv1.Result) int64 {
 
 var deterministic = proto.MarshalOptions{Deterministic: true}
 
-func (m *Machine) hashOf(msg proto.Message) digest {
+func (m *machine) hashOf(msg proto.Message) digest {
 	data, err := deterministic.MarshalAppend(m.scratch[:0], msg)
 	if err != nil {
 		panic("broken invariant: a message of the log cannot be encoded: " + err.Error())
@@ -39,7 +39,7 @@ func (m *Machine) hashOf(msg proto.Message) digest {
 }
 
 // sum of what was encoded into the scratch room.
-func (m *Machine) sum(data []byte) digest {
+func (m *machine) sum(data []byte) digest {
 	if cap(data) <= wire.MaxScratch {
 		m.scratch = data[:0]
 	}
@@ -48,7 +48,7 @@ func (m *Machine) sum(data []byte) digest {
 
 // commandHash tells a repeated command from another one. What the leader computes for each attempt, like a draw, is left out.
 // So are trace contexts, which one leader may drop and the next one keep.
-func (m *Machine) commandHash(c *logv1.Command) digest {
+func (m *machine) commandHash(c *logv1.Command) digest {
 	if data, ok := appendCommand(m.scratch[:0], c); ok {
 		return m.sum(data)
 	}
@@ -82,7 +82,7 @@ func isOutdated(r *logv1.Refusal) bool {
 
 // repeated finds the stored answer of a number, or says why the call is refused; neither: it runs. The lowest number only rises, and the
 // answers below it go.
-func (m *Machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusal) {
+func (m *machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusal) {
 	live, refusal := m.hear(r.GetSession())
 	if refusal != nil {
 		return nil, refusal
@@ -110,7 +110,7 @@ func (m *Machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusa
 func number(n uint64) string { return strconv.FormatUint(n, 10) }
 
 // storeAnswer keeps the answer, unless the command ended its own session.
-func (m *Machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
+func (m *machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
 	live := m.live[r.GetSession()]
 	if live == nil {
 		return
@@ -120,8 +120,7 @@ func (m *Machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
 	m.countAnswer(live, res.bytes)
 }
 
-// Answered reports whether a call with this number would get a stored answer (or a refusal, if another call had it).
-func (m *Machine) Answered(s SessionID, number uint64) bool {
+func (m *machine) Answered(s SessionID, number uint64) bool {
 	p, ok := m.pulses.Get(uint64(s))
 	return ok && p.answerTo(number) != nil
 }

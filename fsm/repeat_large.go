@@ -14,7 +14,7 @@ import (
 const minSummarized = 8 << 10
 
 // requestHash returns the hash by which a numbered command is compared with its stored answer.
-func (m *Machine) requestHash(c *logv1.Command) digest {
+func (m *machine) requestHash(c *logv1.Command) digest {
 	if m.batch.rules < formatBounds || !slices.ContainsFunc(c.GetEnqueue().GetJobs(), isSummarized) {
 		return m.commandHash(c)
 	}

@@ -20,7 +20,7 @@ const (
 )
 
 // limitAnswers runs before a numbered command that has no stored answer.
-func (m *Machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
+func (m *machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
 	if m.batch.key == nil || m.rules < formatBounds {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (m *Machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
 
 // shedEndedClaims removes the jobs of ended claims from a session's answers, and returns the size of
 // those that remain. No worker can use such a job, and a resent request still claims nothing.
-func (m *Machine) shedEndedClaims(live *sessionLive) (left int64) {
+func (m *machine) shedEndedClaims(live *sessionLive) (left int64) {
 	answers := m.ownPulse(live).answers
 	for i, a := range answers {
 		claim := cmp.Or(a.result.GetFinish().GetNext(), a.result.GetClaim())

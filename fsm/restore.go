@@ -13,17 +13,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// Restore reads a snapshot. Nothing is returned before all of it is verified: *DamagedError says where it is not what was written; an
-// error of the reader is passed on.
-func Restore(r io.Reader) (*Machine, error) { return RestoreWith(r, nil) }
-
-// RestoreWith is Restore with a store for payloads; nil: they stay in memory.
-func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
+func restoreMachine(r io.Reader, store PayloadStore) (*machine, error) {
 	d, err := newDecoder(r)
 	if err != nil {
 		return nil, err
 	}
-	m, names := &Machine{facts: emptyFacts(0, store)}, new(jobstore.RecentNames)
+	m, names := &machine{facts: emptyFacts(0, store)}, new(jobstore.RecentNames)
 	for last := kind(0); ; {
 		k, body, err := d.next()
 		if err != nil {
@@ -67,7 +62,7 @@ func decode[T proto.Message](body []byte, msg T) (T, error) {
 }
 
 // load stores one record.
-func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
+func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 	switch k {
 	case kindHeader:
 		h, err := decode(body, &logv1.HeaderRecord{})
@@ -118,7 +113,7 @@ func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 	return m.loadMore(k, body)
 }
 
-func (m *Machine) loadMore(k kind, body []byte) error {
+func (m *machine) loadMore(k kind, body []byte) error {
 	switch k {
 	case kindClaim:
 		c, err := decode(body, &logv1.ClaimRecord{})
@@ -162,7 +157,7 @@ func (m *Machine) loadMore(k kind, body []byte) error {
 }
 
 // rebuild makes everything derived from the facts: queues, sessions, jobs, then claims, so that gates close as they did.
-func (m *Machine) rebuild() error {
+func (m *machine) rebuild() error {
 	m.derived, m.links = m.emptyDerived(), emptyLinks()
 	m.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { m.enlistQueue(q); return true })
 	m.users.Scan(func(name string, since int64) bool {
@@ -209,7 +204,7 @@ func (m *Machine) rebuild() error {
 
 // restoring finds what many jobs have in common with one look for each job.
 type restoring struct {
-	m       *Machine
+	m       *machine
 	claimed map[uint64]bool // jobs whose claim lives
 	queue   string          // of the last job
 	live    *queueLive      // of that queue
@@ -217,7 +212,7 @@ type restoring struct {
 }
 
 // rebuildJobs makes what is derived of the jobs. Queues, users and schedules are there.
-func (m *Machine) rebuildJobs() (err error) {
+func (m *machine) rebuildJobs() (err error) {
 	r := restoring{m: m, claimed: map[uint64]bool{}}
 	m.userLive = make(map[string]*userLive, m.users.Len()-m.idleEnds.Len())
 	m.users.Scan(func(name string, since int64) bool {
@@ -298,7 +293,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 	return nil
 }
 
-func (m *Machine) rebuildClaims() (err error) {
+func (m *machine) rebuildClaims() (err error) {
 	m.claims.Scan(func(fence uint64, c claim) bool {
 		rec, ok := m.jobs.Find(c.job)
 		if !ok || rec.Job.Fence != fence || rec.Job.State != running && rec.Job.State != cancelled {
@@ -317,7 +312,7 @@ func (m *Machine) rebuildClaims() (err error) {
 }
 
 // loadSchedules stores one record of the kinds since version 5.
-func (m *Machine) loadSchedules(k kind, body []byte) error {
+func (m *machine) loadSchedules(k kind, body []byte) error {
 	switch k {
 	case kindSchedule:
 		r, err := decode(body, &logv1.ScheduleRecord{})
@@ -369,7 +364,7 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 }
 
 // rebuildSchedules makes what is derived of schedules and their ticks. The jobs come later.
-func (m *Machine) rebuildSchedules() (err error) {
+func (m *machine) rebuildSchedules() (err error) {
 	m.schedules.Scan(func(name string, r *scheduleRec) bool {
 		if name == "" || r.id == 0 || m.scheduleLive[r.id] != nil {
 			err = fmt.Errorf("schedule %q has no name, or shares the number %d with another schedule", name, r.id)
@@ -403,7 +398,7 @@ func (m *Machine) rebuildSchedules() (err error) {
 }
 
 // rebuildStalled finds the schedules that the last pump left over. Instances must be counted before.
-func (m *Machine) rebuildStalled() {
+func (m *machine) rebuildStalled() {
 	for id, live := range m.scheduleLive { // a set, so the order does not show
 		if live.startable() {
 			m.stalled.Insert(id)
@@ -451,11 +446,7 @@ type Reopening struct {
 	By   string
 }
 
-// Reopen returns the state with which a cluster continues after a restore or a recovery: the same data in a higher epoch.
-// All claims, sessions and stored responses end, because their work may have been repeated since, or never done. Running jobs
-// become pending in their old position without using an attempt, unless they were cancelled or superseded. Fences and session
-// IDs include the new epoch, so none is reused. m is not changed, and must not Apply meanwhile. An error names the invalid value.
-func Reopen(m *Machine, o Reopening) (*Machine, error) {
+func reopen(m *machine, o Reopening) (*machine, error) {
 	if o.Epoch <= m.epoch || o.Epoch > MostEpoch {
 		return nil, fmt.Errorf("the state's epoch cannot change from %d to %d: it must increase, up to %d", m.epoch, o.Epoch, MostEpoch)
 	}
@@ -463,7 +454,7 @@ func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Machine{facts: m.Snapshot().facts}
+	n := &machine{facts: m.Snapshot().facts}
 	if err := n.rebuild(); err != nil {
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
 	}
@@ -505,7 +496,7 @@ func nodesOf(list []*logv1.SetNode) (*btree.Map[string, *logv1.SetNode], error) 
 }
 
 // endAll ends every claim, oldest first, then every session. The steps say that the jobs were given back.
-func (m *Machine) endAll() {
+func (m *machine) endAll() {
 	m.batch = current{rules: m.rules}
 	for _, fence := range m.claims.Keys() {
 		m.giveBack(fence)
@@ -517,7 +508,7 @@ func (m *Machine) endAll() {
 }
 
 // loadJob stores the record of a job.
-func (m *Machine) loadJob(body []byte, final bool, names *jobstore.RecentNames) error {
+func (m *machine) loadJob(body []byte, final bool, names *jobstore.RecentNames) error {
 	rec := m.newJob.Empty()
 	r := &logv1.JobRecord{Job: rec.Job}
 	if !jobstore.ReadJobRecord(body, r, names) {

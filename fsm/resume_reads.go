@@ -14,10 +14,7 @@ type CheckpointKey struct {
 	Name string
 }
 
-// Checkpoints visits the checkpoints of a job from a key on, until visit returns false. A job that
-// was replaced has those of its retry. needsRetry is true for a child that enqueuing it again would
-// retry. The records must not be changed.
-func (m *Machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.CheckpointRecord, needsRetry bool) bool) {
+func (m *machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.CheckpointRecord, needsRetry bool) bool) {
 	rec, ok := m.current(uint64(id))
 	if !ok || rec.Job.Resume.GetCheckpoints() == 0 { // a follow-up may still be deleting some
 		return
@@ -37,9 +34,7 @@ func (m *Machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.
 	})
 }
 
-// Children is Prerequisites for the current jobs of a job's children. If only is not empty, it visits
-// just the children with these origins.
-func (m *Machine) Children(id, after JobID, only []uint64, visit func(*logv1.Job) bool) (missing uint64) {
+func (m *machine) Children(id, after JobID, only []uint64, visit func(*logv1.Job) bool) (missing uint64) {
 	rec, ok := m.currentOrSelf(uint64(id))
 	if !ok {
 		return 0
@@ -64,8 +59,7 @@ func (m *Machine) Children(id, after JobID, only []uint64, visit func(*logv1.Job
 	return max(TotalOf(parent.Resume.GetChildren()), stored) - stored
 }
 
-// Current is Insight.Current.
-func (m *Machine) Current(id JobID) (*logv1.Job, bool) {
+func (m *machine) Current(id JobID) (*logv1.Job, bool) {
 	rec, ok := m.currentOrSelf(uint64(id))
 	if !ok {
 		return nil, false
@@ -73,8 +67,7 @@ func (m *Machine) Current(id JobID) (*logv1.Job, bool) {
 	return rec.Job, true
 }
 
-// LiveClaim returns the fence of a job's live claim, or 0, and who registered its worker, as Command.by.
-func (m *Machine) LiveClaim(id JobID) (fence Fence, by string) {
+func (m *machine) LiveClaim(id JobID) (fence Fence, by string) {
 	rec, stored := m.jobs.Find(uint64(id))
 	if !stored {
 		return 0, ""

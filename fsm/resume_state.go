@@ -14,7 +14,7 @@ func (f *facts) loadCheckpoint(body []byte) error {
 	return err
 }
 
-func (m *Machine) rebuildCheckpoints() {
+func (m *machine) rebuildCheckpoints() {
 	m.checkpoints.Scan(func(c *checkpoint) bool {
 		m.bytes += sizeOf(c) + checkpointRecordBytes
 		return true
@@ -22,7 +22,7 @@ func (m *Machine) rebuildCheckpoints() {
 }
 
 // enlistChild indexes a restored current job, if it is a child.
-func (m *Machine) enlistChild(j *logv1.Job) {
+func (m *machine) enlistChild(j *logv1.Job) {
 	if parent := j.Resume.GetParent(); parent != 0 {
 		if m.childIndex.Set(edge{parent, originOf(j)}); j.Resume.Attached {
 			m.attached[originOf(j)] = attachment{parent, m.placeStatus(j).outcome}

@@ -7,7 +7,7 @@ import "math"
 const leastKept = 10_000
 
 // runRetention deletes history: by age and number of each queue, then by the bytes and the number of all jobs. Bounded for each batch.
-func (m *Machine) runRetention() {
+func (m *machine) runRetention() {
 	left := mostTimers
 	for left > 0 {
 		first, ok := m.retainEnds.Min()
@@ -36,7 +36,7 @@ func (m *Machine) runRetention() {
 
 // nextEviction returns the finished job that a crowded state deletes next, and the earliest wall
 // time at which it may. ok is false if the state is not crowded or has no history.
-func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
+func (m *machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 	if !m.crowded() {
 		return 0, 0, false
 	}
@@ -52,7 +52,7 @@ func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 	return id, atMillis, ok
 }
 
-func (m *Machine) nextHistoryEviction() (id uint64, atMillis int64, ok bool) {
+func (m *machine) nextHistoryEviction() (id uint64, atMillis int64, ok bool) {
 	if m.history.Len() == 0 {
 		return 0, 0, false
 	}
@@ -72,20 +72,20 @@ func (m *Machine) nextHistoryEviction() (id uint64, atMillis int64, ok bool) {
 }
 
 // crowded: less than an eighth of the room for state is left, so history gives way before enqueues must be refused.
-func (m *Machine) crowded() bool {
+func (m *machine) crowded() bool {
 	return m.shortOfBytes() || m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs()) > 0
 }
 
-func (m *Machine) shortOfBytes() bool { return m.excess(m.bytes, m.settings.GetMaxStateBytes()) > 0 }
+func (m *machine) shortOfBytes() bool { return m.excess(m.bytes, m.settings.GetMaxStateBytes()) > 0 }
 
 // excess is how much must be evicted. It keeps its distance from a large reserve too, in which
 // enqueues are refused earlier.
-func (m *Machine) excess(used, most int64) int64 {
+func (m *machine) excess(used, most int64) int64 {
 	return used - (most - max(most/8, m.reserveOf(most)+most/16))
 }
 
 // indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.
-func (m *Machine) indexRetention(name string, q *queueLive) {
+func (m *machine) indexRetention(name string, q *queueLive) {
 	oldest, any := q.history.Min()
 	keepMs, keepJobs := m.settings.GetRetentionMs(), m.settings.GetRetentionJobs()
 	if own := q.rec.GetSettings(); own != nil {
@@ -111,7 +111,7 @@ func (m *Machine) indexRetention(name string, q *queueLive) {
 }
 
 // deleteJob forgets a job of the history and its output, and says how much work that was, of the bound of a batch.
-func (m *Machine) deleteJob(id uint64) (work int) {
+func (m *machine) deleteJob(id uint64) (work int) {
 	rec, ok := m.jobs.LookFinal(id, &m.deleting)
 	if !ok {
 		panic("broken invariant: the history names a job that is not final")
@@ -138,7 +138,7 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 }
 
 // indexAllRetention is for rules that begin to keep jobs in another way.
-func (m *Machine) indexAllRetention() {
+func (m *machine) indexAllRetention() {
 	for name, q := range m.queueLive { // each alone, so the order does not show
 		m.indexRetention(name, q)
 	}

@@ -7,7 +7,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-func (m *Machine) retryMany(c *logv1.RetryMany, res *logv1.Result) {
+func (m *machine) retryMany(c *logv1.RetryMany, res *logv1.Result) {
 	if c.GetRepair() {
 		m.repairMany(c, res)
 		return
@@ -17,7 +17,7 @@ func (m *Machine) retryMany(c *logv1.RetryMany, res *logv1.Result) {
 }
 
 // retryOfMany runs a job again at most once: two who select the same jobs at the same time do not double them.
-func (m *Machine) retryOfMany(id uint64, fresh bool, out *logv1.ManyOutcome, skipped leftBehind) {
+func (m *machine) retryOfMany(id uint64, fresh bool, out *logv1.ManyOutcome, skipped leftBehind) {
 	if out.Refusal = m.mayChange(id); out.Refusal != nil {
 		return
 	}
@@ -63,7 +63,7 @@ func (l leftBehind) holds(j *logv1.Job) bool {
 }
 
 // repairMany treats the jobs that a filter selected as a repair treats those that it needs.
-func (m *Machine) repairMany(c *logv1.RetryMany, res *logv1.Result) {
+func (m *machine) repairMany(c *logv1.RetryMany, res *logv1.Result) {
 	if res.Refusal = firstOf(checkJobCount(c.GetJobs()), checkNotFresh(c.GetFresh())); res.Refusal != nil {
 		return
 	}
@@ -80,7 +80,7 @@ func (m *Machine) repairMany(c *logv1.RetryMany, res *logv1.Result) {
 	res.GetMany().Repair = repair
 }
 
-func (m *Machine) repairOfMany(repair, id uint64, named bool, out *logv1.ManyOutcome) {
+func (m *machine) repairOfMany(repair, id uint64, named bool, out *logv1.ManyOutcome) {
 	rec, refusal := m.retried(id)
 	switch {
 	case refusal != nil: // it has been deleted since it was selected
@@ -95,10 +95,9 @@ func (m *Machine) repairOfMany(repair, id uint64, named bool, out *logv1.ManyOut
 	}
 }
 
-// RetryOrder divides one page of a bulk retry into commands. It adds the prerequisites that the filter
-// matches on later pages, and puts every job after its prerequisites.
-type RetryOrder struct {
-	insight *Insight
+// retryOrder is the implementation of [RetryOrder].
+type retryOrder struct {
+	insight *insight
 	ids     []uint64
 	linked  bool
 	skipped leftBehind
@@ -108,9 +107,8 @@ type RetryOrder struct {
 // that its log entry takes.
 const MaxRetriesInPlace = 250
 
-// RetryOrder returns the order for a page that the filter has found. f.Skip must exclude retried jobs.
-func (i *Insight) RetryOrder(f JobFilter, page []uint64) *RetryOrder {
-	o := &RetryOrder{insight: i, skipped: newLeftBehind()}
+func (i *insight) RetryOrder(f JobFilter, page []uint64) *retryOrder {
+	o := &retryOrder{insight: i, skipped: newLeftBehind()}
 	if i.rules < RepairRules {
 		o.ids = page
 		return o
@@ -143,7 +141,7 @@ func (i *Insight) RetryOrder(f JobFilter, page []uint64) *RetryOrder {
 }
 
 // matcher returns a test of single jobs against a filter.
-func (i *Insight) matcher(f JobFilter) func(*jobRec) bool {
+func (i *insight) matcher(f JobFilter) func(*jobRec) bool {
 	i.resolveOrigins(&f)
 	ranges, text, ids := f.ranges(i.lastJob), strings.ToLower(f.ErrorContains), slices.Sorted(slices.Values(f.IDs))
 	return func(rec *jobRec) bool {
@@ -157,12 +155,9 @@ func (i *Insight) matcher(f JobFilter) func(*jobRec) bool {
 	}
 }
 
-// Len returns the number of jobs that Next has not returned or skipped yet.
-func (o *RetryOrder) Len() int { return len(o.ids) }
+func (o *retryOrder) Len() int { return len(o.ids) }
 
-// Next returns the jobs of the next command, or none after the last. It takes the outcomes of the
-// previous one, and skips the jobs that wait for one that was refused.
-func (o *RetryOrder) Next(previous []*logv1.ManyOutcome) (ids []uint64) {
+func (o *retryOrder) Next(previous []*logv1.ManyOutcome) (ids []uint64) {
 	if !o.linked {
 		ids, o.ids = o.ids, nil
 		return ids

@@ -21,7 +21,7 @@ func (f *facts) keepQuota(k *logv1.ApiKey) {
 
 // afterRevocation keeps the key's quota, forgets those that no longer limit anything, and lists the
 // key's schedules.
-func (m *Machine) afterRevocation(k *logv1.ApiKey, out *logv1.KeyResult) {
+func (m *machine) afterRevocation(k *logv1.ApiKey, out *logv1.KeyResult) {
 	m.keepQuota(k)
 	for _, name := range m.revoked.Keys() {
 		if held := m.ledger.keys.get(name); held[heldJobs] == 0 && held[heldSchedules] == 0 {

@@ -13,7 +13,7 @@ import (
 const maxRoundedLooks = 256
 
 // indexRounded keeps the set of pending jobs that reserve more memory than they ask for.
-func (m *Machine) indexRounded(j *logv1.Job, from logv1.State) {
+func (m *machine) indexRounded(j *logv1.Job, from logv1.State) {
 	if j.State != pending || ReservedBytes(j) == j.MemoryBytes {
 		m.rounded.Delete(j.Id)
 		return
@@ -23,7 +23,7 @@ func (m *Machine) indexRounded(j *logv1.Job, from logv1.State) {
 	}
 }
 
-func (m *Machine) reviewRounded(leaseBefore int64) {
+func (m *machine) reviewRounded(leaseBefore int64) {
 	if m.rounded.Len() == 0 || m.batch.rules < formatBounds {
 		return
 	}
@@ -41,7 +41,7 @@ func (m *Machine) reviewRounded(leaseBefore int64) {
 	}
 }
 
-func (m *Machine) unround(id uint64) {
+func (m *machine) unround(id uint64) {
 	old, _ := m.jobs.FindActive(id)
 	scopes := m.board.ScopesFor(old.Job.Queue, old.Job.User, old.Job.Kind)
 	responsive := func(s *session) bool { return !m.isUnresponsive(s.id) }

@@ -147,7 +147,7 @@ func unknownRules(rules uint32) string {
 	return fmt.Sprintf("format version %d, which is no longer supported: run commit e439b8b on this data, save a backup with it, and restore that backup here", rules)
 }
 
-func (m *Machine) checkKnown(index uint64, b *logv1.Batch) {
+func (m *machine) checkKnown(index uint64, b *logv1.Batch) {
 	if b.GetRules() == 0 || b.GetRules() != KnownRules(b.GetRules()) {
 		panic(&UnknownCommandError{Index: index, Rules: b.GetRules()})
 	}

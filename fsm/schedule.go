@@ -94,7 +94,7 @@ func scheduleBytes(s *logv1.Schedule) int64 {
 }
 
 // storeSchedule puts the record in place of the old one (nil: a new schedule), and keeps the bytes and the indexes.
-func (m *Machine) storeSchedule(old, rec *scheduleRec) {
+func (m *machine) storeSchedule(old, rec *scheduleRec) {
 	m.schedules.Set(rec.name(), rec)
 	if old == nil {
 		m.enlistSchedule(rec)
@@ -119,7 +119,7 @@ func (m *Machine) storeSchedule(old, rec *scheduleRec) {
 }
 
 // enlistSchedule builds the derived parts of a schedule that has neither instances nor ticks.
-func (m *Machine) enlistSchedule(rec *scheduleRec) {
+func (m *machine) enlistSchedule(rec *scheduleRec) {
 	m.scheduleLive[rec.id] = &scheduleLive{rec: rec}
 	m.countPaused(rec, 1)
 	m.indexFire(rec, true)
@@ -127,13 +127,13 @@ func (m *Machine) enlistSchedule(rec *scheduleRec) {
 	m.bytes += rec.size()
 }
 
-func (m *Machine) countPaused(rec *scheduleRec, by int) {
+func (m *machine) countPaused(rec *scheduleRec, by int) {
 	if rec.paused {
 		m.pausedSchedules += by
 	}
 }
 
-func (m *Machine) indexFire(rec *scheduleRec, in bool) {
+func (m *machine) indexFire(rec *scheduleRec, in bool) {
 	at, ok := rec.fires()
 	switch {
 	case !ok:
@@ -145,7 +145,7 @@ func (m *Machine) indexFire(rec *scheduleRec, in bool) {
 }
 
 // indexTemplate counts the schedule for the queue and the coordinator that its template names.
-func (m *Machine) indexTemplate(rec *scheduleRec, in bool) {
+func (m *machine) indexTemplate(rec *scheduleRec, in bool) {
 	queue, coordinator := queueName(rec.def.GetTemplate()), rec.def.GetTemplate().GetCoordinator()
 	if in {
 		m.schedulesOf[queue]++
@@ -163,7 +163,7 @@ func (m *Machine) indexTemplate(rec *scheduleRec, in bool) {
 }
 
 // dropSchedule forgets a schedule, its waiting ticks and its tick records: at most 1,164 of them. Its jobs stay.
-func (m *Machine) dropSchedule(rec *scheduleRec) {
+func (m *machine) dropSchedule(rec *scheduleRec) {
 	m.schedules.Delete(rec.name())
 	m.countPaused(rec, -1)
 	m.indexFire(rec, false)
@@ -187,7 +187,7 @@ func (m *Machine) dropSchedule(rec *scheduleRec) {
 }
 
 // instanceBegins counts a job that a schedule made, if it still exists. The caller stores the job.
-func (m *Machine) instanceBegins(j *logv1.Job) {
+func (m *machine) instanceBegins(j *logv1.Job) {
 	live := m.scheduleLive[j.ScheduleId]
 	if live == nil {
 		return
@@ -199,7 +199,7 @@ func (m *Machine) instanceBegins(j *logv1.Job) {
 }
 
 // instanceEnds follows when a job of a schedule is final and its claim has ended: the schedule may start another one.
-func (m *Machine) instanceEnds(j *logv1.Job) {
+func (m *machine) instanceEnds(j *logv1.Job) {
 	live := m.scheduleLive[j.ScheduleId]
 	if live == nil {
 		return
@@ -220,7 +220,7 @@ func (m *Machine) instanceEnds(j *logv1.Job) {
 }
 
 // instanceClaimed notes the start of a job of a schedule.
-func (m *Machine) instanceClaimed(j *logv1.Job) {
+func (m *machine) instanceClaimed(j *logv1.Job) {
 	live := m.scheduleLive[j.ScheduleId]
 	if live == nil {
 		return
@@ -249,8 +249,7 @@ func (l *scheduleLive) view() ScheduleView {
 	return ScheduleView{Record: l.rec.record(), Instances: l.instances, Waiting: l.lines[lineBacklog] + l.lines[lineQueue]}
 }
 
-// Schedule by its name.
-func (m *Machine) Schedule(name string) (ScheduleView, bool) {
+func (m *machine) Schedule(name string) (ScheduleView, bool) {
 	rec, ok := m.schedules.Get(name)
 	if !ok {
 		return ScheduleView{}, false
@@ -258,9 +257,7 @@ func (m *Machine) Schedule(name string) (ScheduleView, bool) {
 	return m.scheduleLive[rec.id].view(), true
 }
 
-// Instances of a schedule, at most limit: its jobs that are not over, those with a claim first, oldest first, then those that wait, newest first.
-// It looks at every live claim, and at 1,000,000 jobs that are not final at most. The messages must not be changed.
-func (i *Insight) Instances(name string, limit int) (list []*logv1.Job) {
+func (i *insight) Instances(name string, limit int) (list []*logv1.Job) {
 	schedule, ok := i.schedules.Get(name)
 	if !ok || limit < 1 {
 		return nil
@@ -286,14 +283,11 @@ func (i *Insight) Instances(name string, limit int) (list []*logv1.Job) {
 	return list
 }
 
-// Schedules by name, those after a name, with a prefix and of a group (empty: all). next: the page is cut here; go on after it. It looks at every
-// schedule with the prefix until the page is full.
-func (m *Machine) Schedules(prefix, group, after string, limit int) (list []ScheduleView, next string) {
+func (m *machine) Schedules(prefix, group, after string, limit int) (list []ScheduleView, next string) {
 	return m.OwnSchedules(nil, prefix, group, after, limit)
 }
 
-// OwnSchedules is Schedules without those whose template has a user for whom owned is false; nil: all.
-func (m *Machine) OwnSchedules(owned func(user string) bool, prefix, group, after string, limit int) (list []ScheduleView, next string) {
+func (m *machine) OwnSchedules(owned func(user string) bool, prefix, group, after string, limit int) (list []ScheduleView, next string) {
 	m.schedules.Ascend(max(prefix, after), func(name string, rec *scheduleRec) bool {
 		switch {
 		case name == after:
@@ -312,8 +306,7 @@ func (m *Machine) OwnSchedules(owned func(user string) bool, prefix, group, afte
 	return list, next
 }
 
-// Ticks of a schedule with a number below before (0: all), newest first. next: go on below it; 0: these are all.
-func (m *Machine) Ticks(name string, before uint64, limit int) (list []*logv1.TickRecord, next uint64, known bool) {
+func (m *machine) Ticks(name string, before uint64, limit int) (list []*logv1.TickRecord, next uint64, known bool) {
 	rec, ok := m.schedules.Get(name)
 	if !ok {
 		return nil, 0, false
@@ -332,8 +325,7 @@ func (m *Machine) Ticks(name string, before uint64, limit int) (list []*logv1.Ti
 	return list, next, true
 }
 
-// WaitingTicks of a schedule, oldest first.
-func (m *Machine) WaitingTicks(name string, limit int) []*logv1.WaitingTickRecord {
+func (m *machine) WaitingTicks(name string, limit int) []*logv1.WaitingTickRecord {
 	rec, ok := m.schedules.Get(name)
 	if !ok {
 		return nil
@@ -359,8 +351,7 @@ func (m *Machine) WaitingTicks(name string, limit int) []*logv1.WaitingTickRecor
 	return out
 }
 
-// DueSchedules lists schedules whose next fire time plus offset is not after now, by (that, name), at most limit.
-func (m *Machine) DueSchedules(nowMs int64, limit int) (list []ScheduleView) {
+func (m *machine) DueSchedules(nowMs int64, limit int) (list []ScheduleView) {
 	m.fires.Scan(func(f nameStamp) bool {
 		if f.at > nowMs || len(list) >= limit {
 			return false
@@ -372,19 +363,16 @@ func (m *Machine) DueSchedules(nowMs int64, limit int) (list []ScheduleView) {
 	return list
 }
 
-// NextFire is the earliest fire time plus offset of all schedules that are not paused.
-func (m *Machine) NextFire() (atMs int64, ok bool) {
+func (m *machine) NextFire() (atMs int64, ok bool) {
 	first, ok := m.fires.Min()
 	return first.at, ok
 }
 
-// ScheduleCount is how many schedules there are, and how many of them are paused.
-func (m *Machine) ScheduleCount() (schedules, paused int) {
+func (m *machine) ScheduleCount() (schedules, paused int) {
 	return m.schedules.Len(), m.pausedSchedules
 }
 
-// ScheduleSums are the totals over all schedules that exist, and how many there are. It looks at each of them once.
-func (m *Machine) ScheduleSums() (totals *logv1.ScheduleTotals, schedules, paused int) {
+func (m *machine) ScheduleSums() (totals *logv1.ScheduleTotals, schedules, paused int) {
 	totals = &logv1.ScheduleTotals{}
 	m.schedules.Scan(func(_ string, rec *scheduleRec) bool {
 		t := &rec.totals

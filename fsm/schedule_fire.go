@@ -9,7 +9,7 @@ import (
 
 // fire takes what is due of schedules, each for itself: a fire time is taken once, because it must be the next of its schedule. The work is bounded by
 // the command: its dues, and the times that they list.
-func (m *Machine) fire(f *logv1.Fire, res *logv1.Result) {
+func (m *machine) fire(f *logv1.Fire, res *logv1.Result) {
 	if n := len(f.GetDues()); n > mostDues {
 		res.Refusal = invalid("dues", decimal(int64(n)), "at most 1024")
 		return
@@ -24,7 +24,7 @@ func (m *Machine) fire(f *logv1.Fire, res *logv1.Result) {
 	res.Value = &logv1.Result_Fire{Fire: out}
 }
 
-func (m *Machine) checkDue(live *scheduleLive, d *logv1.Due) logv1.FireStatus {
+func (m *machine) checkDue(live *scheduleLive, d *logv1.Due) logv1.FireStatus {
 	switch {
 	case live == nil || live.rec.paused || live.rec.next == 0 || live.rec.revision != d.GetRevision() || live.rec.next != d.GetFirstMs():
 		return logv1.FireStatus_FIRE_STATUS_STALE
@@ -73,7 +73,7 @@ func rising(times []int64, first, last int64) bool {
 	return true
 }
 
-func (m *Machine) fireDue(live *scheduleLive, d *logv1.Due) {
+func (m *machine) fireDue(live *scheduleLive, d *logv1.Due) {
 	s := m.step(live)
 	s.rec.next, s.rec.taken = d.GetNextMs(), d.GetLastMs()
 	last, n, times := d.GetLastMs(), d.GetCount(), d.GetTimesMs()
@@ -150,7 +150,7 @@ func (s *scheduleStep) backlog(run []caught) {
 }
 
 // triggerSchedule runs a schedule now, paused or not, if another instance may run.
-func (m *Machine) triggerSchedule(t *logv1.TriggerSchedule, res *logv1.Result) {
+func (m *machine) triggerSchedule(t *logv1.TriggerSchedule, res *logv1.Result) {
 	rec, ok := m.schedules.Get(t.GetName())
 	if !ok {
 		res.Refusal = unknownSchedule(t.GetName())
@@ -173,7 +173,7 @@ func (m *Machine) triggerSchedule(t *logv1.TriggerSchedule, res *logv1.Result) {
 }
 
 // backfillSchedule runs the given times one after another, however late they are: all of them wait, or none.
-func (m *Machine) backfillSchedule(b *logv1.BackfillSchedule, res *logv1.Result) {
+func (m *machine) backfillSchedule(b *logv1.BackfillSchedule, res *logv1.Result) {
 	times := b.GetTimesMs()
 	if n := len(times); n < 1 || n > MaxCatchUp {
 		res.Refusal = invalid("times_ms", decimal(int64(n)), "1..1000 times")
@@ -213,7 +213,7 @@ func (m *Machine) backfillSchedule(b *logv1.BackfillSchedule, res *logv1.Result)
 
 // scheduleStep is one step of a schedule: an edit of its record, and what became of its ticks. end stores both.
 type scheduleStep struct {
-	m    *Machine
+	m    *machine
 	old  *scheduleRec
 	rec  *scheduleRec // an edit of old
 	live *scheduleLive
@@ -221,7 +221,7 @@ type scheduleStep struct {
 	open *logv1.TickRecord
 }
 
-func (m *Machine) step(live *scheduleLive) *scheduleStep {
+func (m *machine) step(live *scheduleLive) *scheduleStep {
 	rec := *live.rec
 	return &scheduleStep{m: m, old: live.rec, rec: &rec, live: live}
 }

@@ -88,7 +88,7 @@ const (
 	fewTicks  = 8 // while less than an eighth of the bytes of the state is left, of each schedule that goes on ticking
 )
 
-func (m *Machine) keptTicks() int {
+func (m *machine) keptTicks() int {
 	if m.shortOfBytes() {
 		return fewTicks
 	}
@@ -156,7 +156,7 @@ func extended(a, b *logv1.TickRecord) *logv1.TickRecord {
 }
 
 // addTick keeps the number of records in its bound.
-func (m *Machine) addTick(live *scheduleLive, t *logv1.TickRecord) {
+func (m *machine) addTick(live *scheduleLive, t *logv1.TickRecord) {
 	m.ticks.Set(t)
 	m.bytes += tickBytes(t)
 	live.ticks++
@@ -166,14 +166,14 @@ func (m *Machine) addTick(live *scheduleLive, t *logv1.TickRecord) {
 	}
 }
 
-func (m *Machine) replaceTick(live *scheduleLive, old, t *logv1.TickRecord) {
+func (m *machine) replaceTick(live *scheduleLive, old, t *logv1.TickRecord) {
 	m.ticks.Set(t)
 	m.bytes += tickBytes(t) - tickBytes(old)
 	live.newest = t
 }
 
 // dropOldestTick forgets one record of a schedule that has some.
-func (m *Machine) dropOldestTick(schedule uint64) {
+func (m *machine) dropOldestTick(schedule uint64) {
 	var oldest *logv1.TickRecord
 	m.ticks.Ascend(&logv1.TickRecord{Schedule: schedule}, func(t *logv1.TickRecord) bool {
 		oldest = t
@@ -201,9 +201,7 @@ type MissedTimes struct {
 	GoesOn bool
 }
 
-// Missed lists schedules by name: those whose newest fire time was missed, however long ago, and those that have missed one since an
-// instant, as far as their kept ticks tell. It looks at each schedule. owned tells of whose users; nil: of all.
-func (i *Insight) Missed(sinceMs int64, owned func(user string) bool) (list []MissedTimes) {
+func (i *insight) Missed(sinceMs int64, owned func(user string) bool) (list []MissedTimes) {
 	i.schedules.Scan(func(_ string, rec *scheduleRec) bool {
 		if rec.paused || rec.totals.missed == 0 || owned != nil && !owned(rec.def.GetTemplate().GetUser()) {
 			return true

@@ -26,7 +26,7 @@ func TestMissed(t *testing.T) {
 		{[]tick{{fired, 50, 1}, {missed, 300, 2}}, "2, newest at 300"},
 		{[]tick{{missed, 300, 2}, {fired, 50, 1}}, ""}, // the clock was set back
 	} {
-		m := New()
+		m := newMachine(nil)
 		for id, name := range []string{"a", "b", "c"} { // b is the one; its neighbours miss times too, and are paused
 			rec := &scheduleRec{id: uint64(id + 1), def: &logv1.Schedule{Name: name}, paused: name != "b", totals: scheduleTotals{missed: 1}}
 			m.schedules.Set(name, rec)

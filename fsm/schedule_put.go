@@ -11,7 +11,7 @@ import (
 
 // putSchedule makes a schedule or changes what it was put as. A change keeps pause, instances, waiting ticks, records and totals, and goes
 // on where the leader says; its offset stays as long as what it was drawn for.
-func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
+func (m *machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 	if res.Refusal = m.checkPut(p); res.Refusal != nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 }
 
 // putBy is the key against which a schedule that is put now counts; empty: none.
-func (m *Machine) putBy() string {
+func (m *machine) putBy() string {
 	if m.rules < 8 {
 		return ""
 	}
@@ -69,12 +69,12 @@ func (m *Machine) putBy() string {
 }
 
 // ownerOf a schedule that the sender changes.
-func (m *Machine) ownerOf(def *logv1.Schedule) party {
+func (m *machine) ownerOf(def *logv1.Schedule) party {
 	return m.partyOf(nil, m.batch.by, def.GetTemplate().GetUser())
 }
 
 // ownTemplate is the definition with the user that the sender's key stands for. The command stays as it is.
-func (m *Machine) ownTemplate(s *logv1.Schedule) *logv1.Schedule {
+func (m *machine) ownTemplate(s *logv1.Schedule) *logv1.Schedule {
 	template := m.asUser(s.GetTemplate())
 	if template == s.GetTemplate() {
 		return s
@@ -84,7 +84,7 @@ func (m *Machine) ownTemplate(s *logv1.Schedule) *logv1.Schedule {
 	return s
 }
 
-func (m *Machine) makeSchedule(p *logv1.PutSchedule, def *logv1.Schedule, res *logv1.Result) {
+func (m *machine) makeSchedule(p *logv1.PutSchedule, def *logv1.Schedule, res *logv1.Result) {
 	if p.GetExpectedRevision() != 0 {
 		res.Refusal = unknownSchedule(def.GetName())
 		return
@@ -124,14 +124,14 @@ func sameGrid(a, b *logv1.Schedule) bool {
 }
 
 // changeSchedule stores an edit, a pause or a resume.
-func (m *Machine) changeSchedule(s *scheduleStep) {
+func (m *machine) changeSchedule(s *scheduleStep) {
 	s.rec.revision++
 	s.rec.changed = m.wall
 	s.end()
 	m.event(Event{Kind: ScheduleChanged, Schedule: s.rec.name(), User: s.rec.def.GetTemplate().GetUser()})
 }
 
-func (m *Machine) maxSchedules() int64 {
+func (m *machine) maxSchedules() int64 {
 	if m.settings.MaxSchedules != nil {
 		return m.settings.GetMaxSchedules()
 	}
@@ -144,7 +144,7 @@ func scheduleAnswer(rec *scheduleRec, change logv1.ScheduleChange) *logv1.Result
 }
 
 // deleteSchedule forgets a schedule. Its jobs stay and run; nothing counts them any more, also if the name is used again.
-func (m *Machine) deleteSchedule(d *logv1.DeleteSchedule, res *logv1.Result) {
+func (m *machine) deleteSchedule(d *logv1.DeleteSchedule, res *logv1.Result) {
 	rec, ok := m.schedules.Get(d.GetName())
 	if !ok {
 		res.Refusal = unknownSchedule(d.GetName())
@@ -160,7 +160,7 @@ func (m *Machine) deleteSchedule(d *logv1.DeleteSchedule, res *logv1.Result) {
 }
 
 // pauseSchedule stops fires alone. The next fire time stays: what goes by until the schedule is resumed is recorded then.
-func (m *Machine) pauseSchedule(p *logv1.PauseSchedule, res *logv1.Result) {
+func (m *machine) pauseSchedule(p *logv1.PauseSchedule, res *logv1.Result) {
 	rec, ok := m.schedules.Get(p.GetName())
 	if !ok {
 		res.Refusal = unknownSchedule(p.GetName())
@@ -177,7 +177,7 @@ func (m *Machine) pauseSchedule(p *logv1.PauseSchedule, res *logv1.Result) {
 }
 
 // resumeSchedule goes on at a fire time that the leader computed. Those that went by are skipped.
-func (m *Machine) resumeSchedule(p *logv1.ResumeSchedule, res *logv1.Result) {
+func (m *machine) resumeSchedule(p *logv1.ResumeSchedule, res *logv1.Result) {
 	if res.Refusal = within("next_ms", &p.NextMs, 0, mostMillis); res.Refusal != nil {
 		return
 	}
@@ -242,7 +242,7 @@ func onlyOf(s, chars string) bool {
 }
 
 // checkPut is everything about a PutSchedule that depends on no state but the format version.
-func (m *Machine) checkPut(p *logv1.PutSchedule) *logv1.Refusal {
+func (m *machine) checkPut(p *logv1.PutSchedule) *logv1.Refusal {
 	s := p.GetSchedule()
 	if s == nil {
 		return invalid("schedule", "none", "a schedule")
@@ -281,7 +281,7 @@ func checkScheduleEnums(s *logv1.Schedule) *logv1.Refusal {
 }
 
 // checkTemplate: a new job, without what a schedule decides itself.
-func (m *Machine) checkTemplate(n *logv1.NewJob) *logv1.Refusal {
+func (m *machine) checkTemplate(n *logv1.NewJob) *logv1.Refusal {
 	const want = "nothing in a schedule"
 	switch {
 	case n.GetDelayMs() != 0:

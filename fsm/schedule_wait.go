@@ -45,7 +45,7 @@ func waitingOf(r *logv1.WaitingTickRecord) waitingTick {
 }
 
 // isOver: the tick has waited past its grace.
-func (m *Machine) isOver(t waitingTick) bool { return t.deadline > 0 && m.wall > t.deadline }
+func (m *machine) isOver(t waitingTick) bool { return t.deadline > 0 && m.wall > t.deadline }
 
 // wait puts a tick at the end of its line, if the state has room for it. A backfill has no deadline.
 func (s *scheduleStep) wait(t tick, period int64) {
@@ -78,14 +78,14 @@ func (s *scheduleStep) roomToWait(t tick) *logv1.Refusal {
 	return s.m.roomFor(owner, int(size))
 }
 
-func (m *Machine) dropWaiting(t waitingTick) {
+func (m *machine) dropWaiting(t waitingTick) {
 	m.waiting.Delete(t)
 	m.bytes -= waitingTickBytes
 	m.scheduleLive[t.schedule].lines[t.line()]--
 }
 
 // oldestWaiting of a line.
-func (m *Machine) oldestWaiting(schedule uint64, line int) (oldest waitingTick, ok bool) {
+func (m *machine) oldestWaiting(schedule uint64, line int) (oldest waitingTick, ok bool) {
 	m.waiting.Ascend(firstOfLine(schedule, line), func(t waitingTick) bool {
 		oldest, ok = t, t.schedule == schedule && t.line() == line
 		return false
@@ -106,7 +106,7 @@ func firstOfLine(schedule uint64, line int) waitingTick {
 const mostPumped = 65_536
 
 // markPump lets the next pump look at a schedule: an instance of it ended, or ticks of it wait, or it was changed.
-func (m *Machine) markPump(live *scheduleLive) {
+func (m *machine) markPump(live *scheduleLive) {
 	if !live.marked {
 		live.marked = true
 		m.batch.pump = append(m.batch.pump, live.rec.id)
@@ -115,7 +115,7 @@ func (m *Machine) markPump(live *scheduleLive) {
 
 // pumpSchedules starts waiting ticks for which there is room: of the schedules that former batches left over, then of those that were marked, in
 // the order in which they were.
-func (m *Machine) pumpSchedules() {
+func (m *machine) pumpSchedules() {
 	if len(m.batch.pump) == 0 && m.stalled.Len() == 0 {
 		return
 	}
@@ -137,7 +137,7 @@ func (m *Machine) pumpSchedules() {
 }
 
 // pumpSchedule starts waiting ticks of one schedule as long as there is room, and drops those that are too late or too soon.
-func (m *Machine) pumpSchedule(live *scheduleLive) {
+func (m *machine) pumpSchedule(live *scheduleLive) {
 	var s *scheduleStep
 	for m.batch.pumped < mostPumped && live.startable() {
 		if s == nil {

@@ -62,7 +62,7 @@ type Within struct {
 func (f *JobFilter) byFinish() bool { return f.FinishedFrom > 0 || f.FinishedBefore > 0 }
 
 // names returns the queues and users to look up in the name index.
-func (i *Insight) names(f *JobFilter) jobstore.Names {
+func (i *insight) names(f *JobFilter) jobstore.Names {
 	names := jobstore.Names{Queues: narrowed(f.Queue, f.Within.Queues), Users: narrowed(f.User, f.Within.Users)}
 	switch prefix := f.Within.QueuePrefix; {
 	case prefix == "":
@@ -205,9 +205,7 @@ type Page struct {
 	Partial bool
 }
 
-// Search returns the first page of the matching jobs. It looks at 1,000,000 jobs at most, so a page
-// can be short or empty and still have a next one.
-func (i *Insight) Search(f JobFilter) (page Page) {
+func (i *insight) Search(f JobFilter) (page Page) {
 	page.Next = i.scan(&f, func() bool { return len(page.Jobs) >= f.Limit }, func(j *logv1.Job) {
 		own := &logv1.Job{}
 		jobstore.CopyJob(own, j)
@@ -217,16 +215,12 @@ func (i *Insight) Search(f JobFilter) (page Page) {
 	return page
 }
 
-// Each passes the jobs of a page to take, which returns false to end the page with that job. A
-// message may lack its payload, is valid only during the call, and must not be changed. Each ignores
-// JobFilter.Limit, and returns Page.Next.
-func (i *Insight) Each(f JobFilter, take func(*logv1.Job) (more bool)) (next JobID) {
+func (i *insight) Each(f JobFilter, take func(*logv1.Job) (more bool)) (next JobID) {
 	more := true
 	return i.scan(&f, func() bool { return !more }, func(j *logv1.Job) { more = take(j) })
 }
 
-// Jobs is Search with the payloads. It returns the jobs and Page.Next.
-func (i *Insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
+func (i *insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
 	page := i.Search(f)
 	for _, j := range page.Jobs {
 		whole, _ := i.Job(JobID(j.Id))
@@ -235,14 +229,12 @@ func (i *Insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
 	return list, page.Next
 }
 
-// CountPage counts the matches among the first JobFilter.MaxLooked jobs. next is as in Page.
-func (i *Insight) CountPage(f JobFilter) (n uint64, next JobID) {
+func (i *insight) CountPage(f JobFilter) (n uint64, next JobID) {
 	next = i.scan(&f, func() bool { return false }, func(*logv1.Job) { n++ })
 	return n, next
 }
 
-// Count counts the matching jobs, however many there are.
-func (i *Insight) Count(f JobFilter) (total uint64) {
+func (i *insight) Count(f JobFilter) (total uint64) {
 	for f.MaxLooked, f.Hurry = 0, nil; ; {
 		n, next := i.CountPage(f)
 		if total, f.Before = total+n, next; next == 0 {
@@ -257,7 +249,7 @@ func (i *Insight) Count(f JobFilter) (total uint64) {
 // The position at which a scan stops must not depend on what the caller may not see. So a job costs
 // extra for its error or its key only after it has passed JobFilter.Visible. And if a scan is by
 // queue or user, jobs outside its scope count for nothing: stopping at one would reveal its names.
-func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
+func (i *insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
 	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
 	key, text := f.IdempotencyKey, strings.ToLower(f.ErrorContains)
 	i.resolveOrigins(f)
@@ -305,7 +297,7 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 }
 
 // resolveOrigins lets a filter name a batch or a parent by the ID of its retry.
-func (i *Insight) resolveOrigins(f *JobFilter) {
+func (i *insight) resolveOrigins(f *JobFilter) {
 	for _, id := range [...]*JobID{&f.Batch, &f.Parent} {
 		if rec, ok := i.jobs.Find(uint64(*id)); ok {
 			*id = OriginOf(rec.Job)
@@ -314,7 +306,7 @@ func (i *Insight) resolveOrigins(f *JobFilter) {
 }
 
 // matchesCostly tests the conditions that cost extra, and returns that cost. text is in lower case.
-func (i *Insight) matchesCostly(rec *jobRec, worker, key, text string) (match bool, looks int) {
+func (i *insight) matchesCostly(rec *jobRec, worker, key, text string) (match bool, looks int) {
 	j, match := rec.Job, true
 	if worker != "" && isRequeued(j) {
 		match, looks = ranLast(rec, worker)
@@ -329,7 +321,7 @@ func (i *Insight) matchesCostly(rec *jobRec, worker, key, text string) (match bo
 }
 
 // candidates returns the only jobs that can match, if direct lookups find them.
-func (i *Insight) candidates(f *JobFilter) (ids []uint64, direct bool) {
+func (i *insight) candidates(f *JobFilter) (ids []uint64, direct bool) {
 	switch {
 	case f.IdempotencyKey == "":
 		return slices.Clone(f.IDs), len(f.IDs) > 0
@@ -349,13 +341,13 @@ func (i *Insight) candidates(f *JobFilter) (ids []uint64, direct bool) {
 }
 
 // keyHolder returns the ID of the user's job with an idempotency key, or 0.
-func (i *Insight) keyHolder(user, key string) uint64 {
+func (i *insight) keyHolder(user, key string) uint64 {
 	k, _ := i.keys.Get(user + "\x00" + key)
 	return k.GetJob()
 }
 
 // keyHolders is keyHolder for every user. complete is false if there are too many users.
-func (i *Insight) keyHolders(key string) (ids []uint64, complete bool) {
+func (i *insight) keyHolders(key string) (ids []uint64, complete bool) {
 	from := ""
 	for range maxKeyUsers + 1 {
 		var first *logv1.KeyRecord
@@ -372,7 +364,7 @@ func (i *Insight) keyHolders(key string) (ids []uint64, complete bool) {
 }
 
 // walkIDs is walk for the given jobs. It sorts ids.
-func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*jobRec) bool) {
+func (i *insight) walkIDs(f *JobFilter, ids []uint64, visit func(*jobRec) bool) {
 	ranges, room := f.ranges(i.lastJob), jobstore.NewRecord()
 	slices.Sort(ids)
 	for _, id := range slices.Backward(slices.Compact(ids)) {
@@ -386,7 +378,7 @@ func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*jobRec) bool) 
 }
 
 // walk visits the jobs in the ranges of the filter, highest number first, until visit returns false. A message is valid during the visit alone.
-func (i *Insight) walk(f *JobFilter, names jobstore.Names, visit func(*jobRec) bool) {
+func (i *insight) walk(f *JobFilter, names jobstore.Names, visit func(*jobRec) bool) {
 	if len(f.States) == 1 && f.States[0] == running {
 		i.walkRunning(f, visit)
 		return
@@ -400,7 +392,7 @@ func (i *Insight) walk(f *JobFilter, names jobstore.Names, visit func(*jobRec) b
 }
 
 // walkRunning is walk for the running jobs alone, which the live claims name: there may be a million others.
-func (i *Insight) walkRunning(f *JobFilter, visit func(*jobRec) bool) {
+func (i *insight) walkRunning(f *JobFilter, visit func(*jobRec) bool) {
 	ids := make([]uint64, 0, i.claims.Len())
 	ranges := f.ranges(i.lastJob)
 	i.claims.Scan(func(_ uint64, c claim) bool {

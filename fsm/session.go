@@ -56,7 +56,7 @@ type clientKey struct {
 }
 
 // touch is hear for a caller that needs only the session.
-func (m *Machine) touch(id uint64) (*session, *logv1.Refusal) {
+func (m *machine) touch(id uint64) (*session, *logv1.Refusal) {
 	live, refusal := m.hear(id)
 	if refusal != nil {
 		return nil, refusal
@@ -65,7 +65,7 @@ func (m *Machine) touch(id uint64) (*session, *logv1.Refusal) {
 }
 
 // hear records a request of a live session, or returns why the session is not live.
-func (m *Machine) hear(id uint64) (*sessionLive, *logv1.Refusal) {
+func (m *machine) hear(id uint64) (*sessionLive, *logv1.Refusal) {
 	live := m.live[id]
 	if live == nil {
 		if old, known := m.ended.Get(id); known && old.replaced {
@@ -81,13 +81,13 @@ func (m *Machine) hear(id uint64) (*sessionLive, *logv1.Refusal) {
 }
 
 // replaceSession stores a changed copy of a live session.
-func (m *Machine) replaceSession(changed *session) {
+func (m *machine) replaceSession(changed *session) {
 	m.sessions.Set(changed.id, changed)
 	m.live[changed.id].session = changed
 }
 
 // indexSession sets when the session ends: three times the longest lease of the cluster and of its claims after its last sign of life.
-func (m *Machine) indexSession(live *sessionLive) {
+func (m *machine) indexSession(live *sessionLive) {
 	longest := m.settings.GetLimits().GetLeaseMs()
 	if n := len(live.leases); n > 0 {
 		longest = max(longest, live.leases[n-1])
@@ -110,7 +110,7 @@ func (live *sessionLive) leasesUpTo(lease int64) int {
 	return sort.Search(n, func(i int) bool { return live.leases[i] > lease })
 }
 
-func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
+func (m *machine) register(r *logv1.Register, res *logv1.Result) {
 	if res.Refusal = m.checkRegister(r); res.Refusal != nil {
 		return
 	}
@@ -174,7 +174,7 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 
 // handled is the scope of a new worker by the kinds that it names; nil: it gets every kind. So it is before rules 6, and for a worker with one more
 // scope than the board keeps: it gives back what it cannot run.
-func (m *Machine) handled(names []string) *scheduler.Scope {
+func (m *machine) handled(names []string) *scheduler.Scope {
 	if m.batch.rules < 6 {
 		return nil
 	}
@@ -186,11 +186,11 @@ func (m *Machine) handled(names []string) *scheduler.Scope {
 }
 
 // kindOf a job that is not final.
-func (m *Machine) kindOf(id JobID) string {
+func (m *machine) kindOf(id JobID) string {
 	return m.jobs.Kind(uint64(id))
 }
 
-func (m *Machine) openSession(o *logv1.OpenSession, res *logv1.Result) {
+func (m *machine) openSession(o *logv1.OpenSession, res *logv1.Result) {
 	if res.Refusal = checkText("name", o.GetName(), 0, mostName); res.Refusal != nil {
 		return
 	}
@@ -209,7 +209,7 @@ func (m *Machine) openSession(o *logv1.OpenSession, res *logv1.Result) {
 	m.open(&session{name: o.GetName(), nonce: o.GetNonce()}, res)
 }
 
-func (m *Machine) existing(s *session, res *logv1.Result) {
+func (m *machine) existing(s *session, res *logv1.Result) {
 	if _, refusal := m.touch(s.id); refusal != nil {
 		panic("broken invariant: a session in the index by name is not live")
 	}
@@ -217,7 +217,7 @@ func (m *Machine) existing(s *session, res *logv1.Result) {
 		MemoryBytes: s.memory, Resources: s.declared, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0, HeartbeatMs: m.sessionHeartbeat()}}
 }
 
-func (m *Machine) open(s *session, res *logv1.Result) {
+func (m *machine) open(s *session, res *logv1.Result) {
 	m.lastSession++
 	s.id, s.by = m.lastSession, m.batch.by
 	m.sessions.Set(s.id, s)
@@ -232,7 +232,7 @@ func (m *Machine) open(s *session, res *logv1.Result) {
 }
 
 // enlist builds the derived parts of a live session.
-func (m *Machine) enlist(s *session) {
+func (m *machine) enlist(s *session) {
 	p, _ := m.pulses.Get(s.id)
 	m.live[s.id] = &sessionLive{session: s, pulse: p, workerUse: *idleWorker.clone(s), capacity: &s.capacity, end: -1}
 	if s.isShared() {
@@ -250,7 +250,7 @@ func (m *Machine) enlist(s *session) {
 }
 
 // close ends a session; its claims live until their own end. Stored answers go.
-func (m *Machine) close(s *session, replaced bool) {
+func (m *machine) close(s *session, replaced bool) {
 	m.dropPulse(m.live[s.id])
 	m.sessionEnds.Delete(stamp{m.live[s.id].end, s.id})
 	if s.worker {
@@ -284,7 +284,7 @@ func (m *Machine) close(s *session, replaced bool) {
 // mostEnded is how many ended sessions are remembered; beyond it the lowest number is forgotten and answers session_ended.
 const mostEnded = 10_000
 
-func (m *Machine) bury(s *session) {
+func (m *machine) bury(s *session) {
 	m.ended.Set(s.id, s)
 	m.noteEnded(s)
 	if m.ended.Len() <= mostEnded {
@@ -303,7 +303,7 @@ func (m *Machine) bury(s *session) {
 	}
 }
 
-func (m *Machine) noteEnded(s *session) {
+func (m *machine) noteEnded(s *session) {
 	if s.worker {
 		list := m.endedName[s.name]
 		at, _ := slices.BinarySearch(list, s.id)
@@ -313,7 +313,7 @@ func (m *Machine) noteEnded(s *session) {
 
 // replaceName ends the live worker of this name and marks all former ones: their name is taken. Former sessions of the same process
 // (nonce) are not: it only came back, and may come back again.
-func (m *Machine) replaceName(name string, nonce uint64) {
+func (m *machine) replaceName(name string, nonce uint64) {
 	for _, id := range m.endedName[name] {
 		if s, _ := m.ended.Get(id); !s.replaced && s.nonce != nonce && mayTakeName(m.batch.key, s) == nil {
 			stone := *s
@@ -328,7 +328,7 @@ func (m *Machine) replaceName(name string, nonce uint64) {
 	}
 }
 
-func (m *Machine) drain(d *logv1.Drain, res *logv1.Result) {
+func (m *machine) drain(d *logv1.Drain, res *logv1.Result) {
 	id, byName := d.GetSession(), d.GetSession() == 0
 	if byName {
 		var ok bool
@@ -364,7 +364,7 @@ func (m *Machine) drain(d *logv1.Drain, res *logv1.Result) {
 }
 
 // deregister releases the claims of the session and ends it.
-func (m *Machine) deregister(id uint64, res *logv1.Result) {
+func (m *machine) deregister(id uint64, res *logv1.Result) {
 	s, refusal := m.touch(id)
 	if res.Refusal = refusal; refusal != nil {
 		return
@@ -384,7 +384,7 @@ type coverKey struct {
 }
 
 // covers counts what a worker serves, each queue once; a draining worker serves nothing.
-func (m *Machine) covers(s *session, by int) {
+func (m *machine) covers(s *session, by int) {
 	if s.draining {
 		return
 	}

@@ -27,7 +27,7 @@ func defaultSettings() *logv1.Settings {
 }
 
 // setSettings changes the settings that are present.
-func (m *Machine) setSettings(s *logv1.Settings, res *logv1.Result) {
+func (m *machine) setSettings(s *logv1.Settings, res *logv1.Result) {
 	if res.Refusal = m.checkSettings(s); res.Refusal != nil {
 		return
 	}
@@ -54,7 +54,7 @@ func (m *Machine) setSettings(s *logv1.Settings, res *logv1.Result) {
 }
 
 // applySettings brings everything that is derived from the settings in line with them.
-func (m *Machine) applySettings() {
+func (m *machine) applySettings() {
 	m.board.SetDefaultMode(m.defaultMode())
 	m.queues.Scan(func(_ string, rec *logv1.QueueRecord) bool {
 		m.applyQueue(rec)
@@ -81,7 +81,7 @@ type limits struct {
 	rules            uint32
 }
 
-func (m *Machine) limitsOf(j *logv1.Job) limits {
+func (m *machine) limitsOf(j *logv1.Job) limits {
 	return limits{j.Limits, m.settings.GetLimits(), m.queueRecord(j.Queue).GetSettings(), m.rules}
 }
 
@@ -185,10 +185,10 @@ func (l limits) priority(asked int32) int32 {
 	return min(asked, l.queue.GetPriorityCeiling())
 }
 
-func (m *Machine) windowOf(j *logv1.Job) int64 {
+func (m *machine) windowOf(j *logv1.Job) int64 {
 	return pick(m.limitsOf(j), func(l *logv1.Limits) *int64 { return l.ExclusionWindowMs })
 }
 
-func (m *Machine) onTimeout(j *logv1.Job) logv1.OnTimeout {
+func (m *machine) onTimeout(j *logv1.Job) logv1.OnTimeout {
 	return pick(m.limitsOf(j), func(l *logv1.Limits) *logv1.OnTimeout { return l.OnTimeout })
 }

@@ -101,7 +101,7 @@ func checkAmounts(field, text string, most int) *logv1.Refusal {
 }
 
 // chooseShape settles how a new job's memory is counted, and whether its affinity is.
-func (m *Machine) chooseShape(d *demand) (refusal *logv1.Refusal) {
+func (m *machine) chooseShape(d *demand) (refusal *logv1.Refusal) {
 	if d.shape.affinity != "" {
 		if m.roomForShape(d.party, d.shape, 1) == nil {
 			if d.shape.memory != rounded(d.shape.memory, powerOfTwo) {
@@ -124,7 +124,7 @@ func (d *demand) stored() shape {
 
 // chooseRounding returns the most precise way to count a new job's memory that the bounds allow. It
 // never refuses a job without needs or limits.
-func (m *Machine) chooseRounding(who party, asked shape) (logv1.Rounding, *logv1.Refusal) {
+func (m *machine) chooseRounding(who party, asked shape) (logv1.Rounding, *logv1.Refusal) {
 	if asked.isPlain() {
 		return powerOfTwo, nil
 	}
@@ -146,7 +146,7 @@ func (m *Machine) chooseRounding(who party, asked shape) (logv1.Rounding, *logv1
 	return powerOfTwo, refusal
 }
 
-func (m *Machine) roomForShape(who party, s shape, slack int64) *logv1.Refusal {
+func (m *machine) roomForShape(who party, s shape, slack int64) *logv1.Refusal {
 	if s.isPlain() {
 		return nil
 	}
@@ -171,7 +171,7 @@ func (m *Machine) roomForShape(who party, s shape, slack int64) *logv1.Refusal {
 
 // countExactly runs when the state reaches rules 8. Waiting jobs then stop being rounded up to a
 // power of two, as far as the bounds allow. A live claim releases what it reserved.
-func (m *Machine) countExactly() {
+func (m *machine) countExactly() {
 	var ids []uint64
 	m.jobs.Scan(false, false, func(id uint64, r *jobRec) bool {
 		if j := r.Job; j.State != running && ReservedBytes(j) != j.MemoryBytes {

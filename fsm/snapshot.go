@@ -18,13 +18,12 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// Snapshot is the state of one index. It may be used on another goroutine while the machine goes on, and more than once.
-type Snapshot struct {
+// snapshot is the implementation of [Snapshot].
+type snapshot struct {
 	facts
 }
 
-// Snapshot copies every tree in O(1). It must not run at the same time as Apply or as another Snapshot.
-func (m *Machine) Snapshot() *Snapshot {
+func (m *machine) Snapshot() *snapshot {
 	f := m.facts
 	m.snapshots++
 	f.queues, f.jobs, f.claims = m.queues.Copy(), m.jobs.Copy(), m.claims.Copy()
@@ -35,27 +34,23 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.apiKeys, f.revoked, f.audit = m.apiKeys.Copy(), m.revoked.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
 	f.flowFacts, f.dependencyFacts, f.checkpoints = m.flowFacts.copy(), m.dependencyFacts.copy(), m.checkpoints.Copy()
-	return &Snapshot{f}
+	return &snapshot{f}
 }
 
-// Index is the log index of the snapshot.
-func (s *Snapshot) Index() uint64 { return s.index }
+func (s *snapshot) Index() uint64 { return s.index }
 
-// WriteTo writes the snapshot; the bytes are a function of the state alone.
-func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
+func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	e := newEncoder(w, s.rules)
 	s.write(e)
 	return e.finish()
 }
 
-// Digest is the SHA-256 of the bytes that WriteTo writes.
-func (s *Snapshot) Digest() ([32]byte, error) {
+func (s *snapshot) Digest() ([32]byte, error) {
 	_, sum, err := s.Measure()
 	return sum, err
 }
 
-// Measure returns the number and the SHA-256 of the bytes that WriteTo writes.
-func (s *Snapshot) Measure() (size int64, sum [32]byte, err error) {
+func (s *snapshot) Measure() (size int64, sum [32]byte, err error) {
 	e := newEncoder(io.Discard, s.rules)
 	s.write(e)
 	if size, err = e.finish(); err != nil {
@@ -65,7 +60,7 @@ func (s *Snapshot) Measure() (size int64, sum [32]byte, err error) {
 }
 
 // write puts every record into its frame, kind after kind, in key order.
-func (s *Snapshot) write(e *encoder) {
+func (s *snapshot) write(e *encoder) {
 	e.frame(kindHeader, &logv1.HeaderRecord{Epoch: s.epoch, Index: s.index, WallMs: s.wall, LeaseMs: s.lease, Leadership: s.leadership,
 		MonotonicMs: s.monotonic, Started: s.started, LastJob: s.lastJob, LastPlace: s.lastPlace, LastClaim: s.lastClaim,
 		LastSession: s.lastSession, LastExclusion: s.lastExcluded, Finished: s.finished, Rules: headerRules(s.rules), Settings: s.settings,

@@ -44,7 +44,7 @@ const (
 
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
 // more are further encoded fields of the step.
-func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...byte) {
+func (m *machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...byte) {
 	var space [512]byte // more than the longest step, so it stays off the heap
 	one := wire.AppendNumber(space[:0], stepKind, uint64(kind))
 	one = wire.AppendNumber(one, stepIndex, m.index)
@@ -168,7 +168,7 @@ const mostDecisions = 16_384
 
 // decide records why a claim gets its job. old is the job before it, j after it; turn is the user's last claim in the line before. The caller
 // completes the record.
-func (m *Machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint64, waiting int) *logv1.DecisionRecord {
+func (m *machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint64, waiting int) *logv1.DecisionRecord {
 	if len(m.newDecisions) == 0 {
 		m.newDecisions = make([]logv1.DecisionRecord, 31) // they expire in order too; 31 fill a size class
 	}
@@ -188,7 +188,7 @@ func (m *Machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint6
 }
 
 // modeOf a line: of the queue, else the cluster's.
-func (m *Machine) modeOf(line string) logv1.Mode {
+func (m *machine) modeOf(line string) logv1.Mode {
 	if !m.settings.GetMultiUser() {
 		return logv1.Mode_MODE_FIFO
 	}
@@ -198,9 +198,7 @@ func (m *Machine) modeOf(line string) logv1.Mode {
 	return m.settings.GetDefaultMode()
 }
 
-// Decisions lists why each claim of the batch at index got its job, in their order, and the indexes between which decisions of this epoch
-// are kept; 0, 0: none is. The messages must not be changed.
-func (m *Machine) Decisions(index uint64) (list []*logv1.DecisionRecord, oldest, newest uint64) {
+func (m *machine) Decisions(index uint64) (list []*logv1.DecisionRecord, oldest, newest uint64) {
 	n := m.decisions.Len()
 	at := func(i int) *logv1.DecisionRecord {
 		_, d, _ := m.decisions.GetAt(i)

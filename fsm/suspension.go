@@ -31,7 +31,7 @@ func isSet(signal *checkpoint, j *logv1.Job) bool {
 }
 
 // suspend stores the edit of a job whose claim has just ended.
-func (m *Machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
+func (m *machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
 	j := rec.Job
 	due, resumed := int64(0), logv1.StepKind_STEP_KIND_CHILDREN_ENDED
 	waits := hasUnfinishedChildren(j)
@@ -62,21 +62,21 @@ func (m *Machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
 }
 
 // resume stores an edit whose suspension has ended.
-func (m *Machine) resume(old, rec *jobRec, why logv1.StepKind) {
+func (m *machine) resume(old, rec *jobRec, why logv1.StepKind) {
 	editResume(rec.Job).Suspension, rec.Job.DueMs = nil, 0
 	m.note(rec, why, 0)
 	m.pend(old, rec, true)
 }
 
 // timeOutSignal stores the timeout in the signal's place, so that every later attempt sees it.
-func (m *Machine) timeOutSignal(old *jobRec) {
+func (m *machine) timeOutSignal(old *jobRec) {
 	rec := old.Edit()
 	j := rec.Job
 	m.storeCheckpoints(j, &checkpoint{Type: signalCheckpoint, Name: j.Resume.Suspension.Signal, Job: j.Id, Attempt: j.Attempt, TimedOut: true})
 	m.resume(old, rec, logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT)
 }
 
-func (m *Machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
+func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
 	if res.Refusal = checkCheckpoint(s.GetName(), s.GetValue()); res.Refusal != nil {
 		return
 	}
@@ -102,7 +102,7 @@ func (m *Machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
 }
 
 // storeSignal returns the job's new state. was is nil, or the timeout of a job that this one replaced.
-func (m *Machine) storeSignal(old *jobRec, was *checkpoint, s *logv1.SignalJob) (logv1.State, *logv1.Refusal) {
+func (m *machine) storeSignal(old *jobRec, was *checkpoint, s *logv1.SignalJob) (logv1.State, *logv1.Refusal) {
 	c := &checkpoint{Type: signalCheckpoint, Name: s.GetName(), Value: s.GetValue(), Job: old.Job.Id, Attempt: old.Job.Attempt, By: m.batch.by}
 	var added uint32
 	if was == nil {

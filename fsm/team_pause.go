@@ -25,7 +25,7 @@ func checkAllowPause(k *logv1.ApiKey) *logv1.Refusal {
 
 // mayPause judges a pause or resume by a key with allow_pause. It checks the name first, so that
 // the refusal does not reveal whether another team's queue exists.
-func (m *Machine) mayPause(k *logv1.ApiKey, c *logv1.SetQueue) *logv1.Refusal {
+func (m *machine) mayPause(k *logv1.ApiKey, c *logv1.SetQueue) *logv1.Refusal {
 	if !ownsQueue(k, c.GetName()) {
 		return outside(k, "queue", c.GetName(), queuesOf(k))
 	}
@@ -36,7 +36,7 @@ func (m *Machine) mayPause(k *logv1.ApiKey, c *logv1.SetQueue) *logv1.Refusal {
 }
 
 // trimPauseRecords makes room among the sender's audit records for one more pause or resume.
-func (m *Machine) trimPauseRecords() {
+func (m *machine) trimPauseRecords() {
 	var oldest *logv1.AuditRecord
 	found := 0
 	m.audit.Reverse(func(a *logv1.AuditRecord) bool {

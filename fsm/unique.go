@@ -61,7 +61,7 @@ type keyHolder struct {
 	claimed         bool
 }
 
-func (m *Machine) holderOf(p *plan, key uniqueID) (keyHolder, bool) {
+func (m *machine) holderOf(p *plan, key uniqueID) (keyHolder, bool) {
 	if h, planned := p.holderOf(key); planned {
 		return h, true
 	}
@@ -94,7 +94,7 @@ func (h *keyHolder) unmetOption(asked *logv1.Limits, after []prerequisite) strin
 
 // admitDuplicate is the rest of admit for a job whose unique key is held. It checks only what the
 // duplicate adds: its idempotency key, and what it changes in a debounced job.
-func (m *Machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key uniqueID, h keyHolder, a *admission) *logv1.Refusal {
+func (m *machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key uniqueID, h keyHolder, a *admission) *logv1.Refusal {
 	if option := h.unmetOption(n.GetLimits(), a.after); option != "" {
 		params := []string{"unique", key.key, "option", option}
 		if h.id != 0 {

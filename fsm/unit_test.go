@@ -18,7 +18,7 @@ import (
 
 // TestBackoff: first x factor^n, at most the most, and no overflow at the hard bounds.
 func TestBackoff(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	for _, c := range []struct {
 		first, most int64
 		factor      int32
@@ -94,7 +94,7 @@ func TestIllegalMove(t *testing.T) {
 
 // TestForgetUser: a user who was idle for 30 days is forgotten with its turns, not a millisecond earlier, also by a restored machine.
 func TestForgetUser(t *testing.T) {
-	m, index := New(), uint64(0)
+	m, index := newMachine(nil), uint64(0)
 	apply := func(wall int64, c ...*logv1.Command) Outcome {
 		index++
 		return m.Apply(index, &logv1.Batch{Rules: Rules, NowMs: wall, Commands: c})
@@ -114,7 +114,7 @@ func TestForgetUser(t *testing.T) {
 			t.Fatal(err)
 		}
 		var err error
-		if m, err = Restore(&buf); err != nil {
+		if m, err = restoreMachine(&buf, nil); err != nil {
 			t.Fatal(err)
 		}
 		apply(c.wall)
@@ -145,7 +145,7 @@ func TestRecordsDoNotShare(t *testing.T) {
 
 // What is appended by hand is what the message says, at every length, and in the form that protobuf itself would read.
 func TestStepsByHand(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	m.batch.rules, m.wall = 2, 77
 	rec := &jobRec{Job: &logv1.Job{Fence: 1<<40 + 5, Worker: "w", Lane: 3, Attempt: 2}}
 	for n := 1; n <= 200; n++ {
@@ -167,7 +167,7 @@ func TestStepsByHand(t *testing.T) {
 }
 
 // applied gives a function that applies one batch of commands after the other.
-func applied(m *Machine) func(...*logv1.Command) Outcome {
+func applied(m *machine) func(...*logv1.Command) Outcome {
 	return func(commands ...*logv1.Command) Outcome {
 		return m.Apply(m.index+1, &logv1.Batch{Rules: Rules, NowMs: 1000, MonotonicMs: 1, Leadership: 1, Commands: commands})
 	}
@@ -178,7 +178,7 @@ func enqueueFor(user string, repeat *logv1.Repeat) *logv1.Command {
 	return &logv1.Command{Repeat: repeat, Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{job}}}}
 }
 
-func storedAnswers(m *Machine) (n int) {
+func storedAnswers(m *machine) (n int) {
 	for range m.answers {
 		n++
 	}
@@ -188,7 +188,7 @@ func storedAnswers(m *Machine) (n int) {
 // TestAnswerToHighestNumber: released versions keep this one answer after its session has ended, and
 // the snapshots of all versions must be equal.
 func TestAnswerToHighestNumber(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	apply := applied(m)
 	apply(&logv1.Command{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{}}})
 	const highest = ^uint64(0)
@@ -200,7 +200,7 @@ func TestAnswerToHighestNumber(t *testing.T) {
 	if _, err := m.Snapshot().WriteTo(&file); err != nil {
 		t.Fatal(err)
 	}
-	restored, err := Restore(&file)
+	restored, err := restoreMachine(&file, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestAnswerToHighestNumber(t *testing.T) {
 
 // TestReopenChangesNothing: the machine that another one is made from has the same records after it, counts them as before, and goes on.
 func TestReopenChangesNothing(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	apply := applied(m)
 	apply(&logv1.Command{Op: &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{}}})
 	session := m.lastSession
@@ -229,7 +229,7 @@ func TestReopenChangesNothing(t *testing.T) {
 		return list
 	}
 	before := texts()
-	n, err := Reopen(m, Reopening{Epoch: m.epoch + 1})
+	n, err := reopen(m, Reopening{Epoch: m.epoch + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +250,7 @@ func TestReopenChangesNothing(t *testing.T) {
 // TestDroppedBeforeItsClaimPart: the answer of a finish is forgotten in its own batch, between the finish and the claim of the next job. It counts
 // nothing after that.
 func TestDroppedBeforeItsClaimPart(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	apply := applied(m)
 	apply(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "w", Nonce: 1, Lanes: []*logv1.Lane{{Chain: []string{"queue"}, Slots: 1}}}}})
 	session := m.lastSession
@@ -269,7 +269,7 @@ func TestDroppedBeforeItsClaimPart(t *testing.T) {
 
 // A page ends after the jobs that it may look at, and says where to go on.
 func TestPageLooksAtSoMany(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	enqueue := &logv1.Enqueue{}
 	for range 7 {
 		enqueue.Jobs = append(enqueue.Jobs, &logv1.NewJob{Kind: "k", User: "ana"})
@@ -287,7 +287,7 @@ func TestPageLooksAtSoMany(t *testing.T) {
 
 // Pages of jobs go from the newest to the oldest, over waiting and final ones, without a gap or a repeat; the last one says so.
 func TestPagesOfJobs(t *testing.T) {
-	m := New()
+	m := newMachine(nil)
 	enqueue := &logv1.Enqueue{}
 	for range 7 {
 		enqueue.Jobs = append(enqueue.Jobs, &logv1.NewJob{Kind: "k", User: "ana"})
@@ -419,7 +419,7 @@ func TestEncodedByHandKnowsAllFields(t *testing.T) {
 
 // TestStoredEnqueue: the stored answer of an enqueue of many jobs takes the room of one, and is given again as it was, also by a restored machine.
 func TestStoredEnqueue(t *testing.T) {
-	m, index := New(), uint64(0)
+	m, index := newMachine(nil), uint64(0)
 	apply := func(c *logv1.Command) *logv1.Result {
 		index++
 		return m.Apply(index, &logv1.Batch{Rules: Rules, NowMs: 1000, Commands: []*logv1.Command{c}}).Results[0]
@@ -461,7 +461,7 @@ func TestStoredEnqueue(t *testing.T) {
 		t.Fatal(err)
 	}
 	var err error
-	if m, err = Restore(&snapshot); err != nil {
+	if m, err = restoreMachine(&snapshot, nil); err != nil {
 		t.Fatal(err)
 	}
 	again("a restored one")

@@ -11,7 +11,7 @@ import (
 // Whether it may be claimed is still decided by the board, so limits, pauses and coordinators apply as
 // to any other job. A blocked job keeps waiting for its prerequisites.
 
-func (m *Machine) update(c *logv1.UpdateJob, res *logv1.Result) {
+func (m *machine) update(c *logv1.UpdateJob, res *logv1.Result) {
 	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
 		return
 	}
@@ -25,7 +25,7 @@ func (m *Machine) update(c *logv1.UpdateJob, res *logv1.Result) {
 	}
 }
 
-func (m *Machine) updateMany(c *logv1.UpdateMany, res *logv1.Result) {
+func (m *machine) updateMany(c *logv1.UpdateMany, res *logv1.Result) {
 	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
 		return
 	}
@@ -53,7 +53,7 @@ func checkUpdate(u *logv1.JobUpdate) *logv1.Refusal {
 }
 
 // updateJob applies all of a valid update to one job, or nothing.
-func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult, *logv1.Refusal) {
+func (m *machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult, *logv1.Refusal) {
 	rec, ok := m.jobs.Find(id)
 	if !ok {
 		return nil, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
@@ -95,7 +95,7 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 }
 
 // movesStart reports whether a start, which is not in the past, changes a waiting job.
-func (m *Machine) movesStart(j *logv1.Job, start int64) bool {
+func (m *machine) movesStart(j *logv1.Job, start int64) bool {
 	switch {
 	case j.State == pending:
 		return start > m.wall
@@ -107,7 +107,7 @@ func (m *Machine) movesStart(j *logv1.Job, start int64) bool {
 
 // setPriority stores and returns the record with another priority. The job keeps its place among
 // the jobs of that priority.
-func (m *Machine) setPriority(old *jobRec, priority, requested int32) *jobRec {
+func (m *machine) setPriority(old *jobRec, priority, requested int32) *jobRec {
 	rec := old.Edit()
 	j := rec.Job
 	j.Priority = priority
@@ -123,7 +123,7 @@ func (m *Machine) setPriority(old *jobRec, priority, requested int32) *jobRec {
 }
 
 // reindexPending is reindex for a pending job, which may keep its stamp and its hold.
-func (m *Machine) reindexPending(old, rec *jobRec, keepsHold bool) {
+func (m *machine) reindexPending(old, rec *jobRec, keepsHold bool) {
 	j := rec.Job
 	b, passed := m.passed.Get(j.Id)
 	m.reindex(old, rec)
@@ -136,7 +136,7 @@ func (m *Machine) reindexPending(old, rec *jobRec, keepsHold bool) {
 }
 
 // setStart stores and returns the record with another start, which is not in the past.
-func (m *Machine) setStart(old *jobRec, start int64) *jobRec {
+func (m *machine) setStart(old *jobRec, start int64) *jobRec {
 	rec := old.Edit()
 	if start == m.wall {
 		m.note(rec, logv1.StepKind_STEP_KIND_RUN_NOW, 0)
@@ -148,7 +148,7 @@ func (m *Machine) setStart(old *jobRec, start int64) *jobRec {
 }
 
 // moveStart stores an edit of a waiting job with another start. A blocked job stays blocked.
-func (m *Machine) moveStart(old, rec *jobRec, start int64) {
+func (m *machine) moveStart(old, rec *jobRec, start int64) {
 	j := rec.Job
 	j.DueMs = start
 	// A job that has started keeps its place in its coordinator, as it does during a backoff.
@@ -171,7 +171,7 @@ func (m *Machine) moveStart(old, rec *jobRec, start int64) {
 }
 
 // reindex is put for a waiting job that stays in its state, but moves in that state's order.
-func (m *Machine) reindex(old, rec *jobRec) {
+func (m *machine) reindex(old, rec *jobRec) {
 	m.leaveState(old.Job.State, old)
 	m.enterState(rec)
 	m.put(old, rec)

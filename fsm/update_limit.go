@@ -35,13 +35,13 @@ func HasLimit(j *logv1.Job, entry string) bool {
 // mayLimitRunning reports whether an update applies to a running job, which would otherwise return
 // for its retry without the limit. It is for operators only: such a job takes a part of the limit
 // without waiting for its turn.
-func (m *Machine) mayLimitRunning(u *logv1.JobUpdate) bool {
+func (m *machine) mayLimitRunning(u *logv1.JobUpdate) bool {
 	return u.AddLimit != nil && u.Priority == nil && u.Start == nil && m.batch.key == nil
 }
 
 // admitLimit returns a job's options with an entry that it does not have, checked as in an enqueue.
 // It changes nothing.
-func (m *Machine) admitLimit(j *logv1.Job, entry string) (*logv1.Limits, *logv1.Refusal) {
+func (m *machine) admitLimit(j *logv1.Job, entry string) (*logv1.Limits, *logv1.Refusal) {
 	// The queue's limits count here, or a caller could keep one off a job by taking its place.
 	n := m.namingIn(j.Queue)
 	if refusal := n.add(entry, m.batch.key, false); refusal != nil {
@@ -65,7 +65,7 @@ func (m *Machine) admitLimit(j *logv1.Job, entry string) (*logv1.Limits, *logv1.
 
 // roomForLimits checks what new options add to the state. That is charged to the API key that
 // enqueued the job. The job keeps its rounding and its affinity, so only the hard bound on shapes applies.
-func (m *Machine) roomForLimits(j *logv1.Job, options *logv1.Limits) *logv1.Refusal {
+func (m *machine) roomForLimits(j *logv1.Job, options *logv1.Limits) *logv1.Refusal {
 	d := &demand{party: m.partyOf(nil, j.By, j.User), queue: j.Queue, rounding: j.Rounding}
 	d.adds[heldJobBytes] = jobstore.OptionBytes(options) - jobstore.OptionBytes(j.Limits)
 	m.demandLimits(d, j.Kind, j.MemoryBytes, options)
@@ -76,7 +76,7 @@ func (m *Machine) roomForLimits(j *logv1.Job, options *logv1.Limits) *logv1.Refu
 
 // setLimits stores and returns the record with options that admitLimit returned. A pending job keeps
 // its place and its hold.
-func (m *Machine) setLimits(old *jobRec, options *logv1.Limits) *jobRec {
+func (m *machine) setLimits(old *jobRec, options *logv1.Limits) *jobRec {
 	rec := old.Edit()
 	rec.Job.Limits = options
 	m.countGrowth(rec.Job, enqueuedBytes(rec)-enqueuedBytes(old))
@@ -85,7 +85,7 @@ func (m *Machine) setLimits(old *jobRec, options *logv1.Limits) *jobRec {
 }
 
 // reshape stores an edit of an unfinished job that has another shape.
-func (m *Machine) reshape(old, rec *jobRec) {
+func (m *machine) reshape(old, rec *jobRec) {
 	j := rec.Job
 	m.ledger.countShape(j.User, j.By, shapeOf(old.Job), -1)
 	m.ledger.countShape(j.User, j.By, shapeOf(j), 1)
@@ -104,7 +104,7 @@ func (m *Machine) reshape(old, rec *jobRec) {
 
 // limitClaim counts a live claim as running under its job's new limit. The claim did not start under
 // that limit, so it is charged neither a start nor its estimate, only a cost that it reports.
-func (m *Machine) limitClaim(old, j *logv1.Job) {
+func (m *machine) limitClaim(old, j *logv1.Job) {
 	if !isLimited(old) {
 		c, _ := m.claims.Get(j.Fence)
 		c.charges = proto.CloneOf(cmp.Or(c.charges, &logv1.Charges{}))

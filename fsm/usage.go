@@ -26,8 +26,7 @@ type Holder struct {
 	Held int64
 }
 
-// Limits returns each cluster-wide bound and its use, without holders.
-func (m *Machine) Limits() []LimitUsage {
+func (m *machine) Limits() []LimitUsage {
 	s := m.settings
 	list := []LimitUsage{
 		{Limit: limitJobs, Used: int64(m.jobs.Len()), Most: s.GetMaxJobs()},
@@ -47,9 +46,7 @@ func (m *Machine) Limits() []LimitUsage {
 	return list
 }
 
-// Usage is Limits with the largest holders, at most top users and top keys for each bound. It costs
-// one pass over the state.
-func (i *Insight) Usage(top int) []LimitUsage {
+func (i *insight) Usage(top int) []LimitUsage {
 	l := newLedger()
 	l.countRest(&i.facts)
 	for _, final := range []bool{false, true} {
@@ -67,8 +64,7 @@ func (i *Insight) Usage(top int) []LimitUsage {
 	return i.withHolders(slices.Clone(i.limits), l, top)
 }
 
-// Usage is Insight.Usage at the cost of one pass over the users, keys and sessions.
-func (m *Machine) Usage(top int) []LimitUsage {
+func (m *machine) Usage(top int) []LimitUsage {
 	l := &ledger{users: make(holdings, len(m.userLive)), keys: m.ledger.keys}
 	for name, h := range m.ledger.users { // sums, so the order does not show
 		l.users.add(name, h, 1)

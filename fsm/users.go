@@ -14,7 +14,7 @@ const (
 )
 
 // setUser changes the settings of a user that are present. A user without any has no record.
-func (m *Machine) setUser(c *logv1.SetUser, res *logv1.Result) {
+func (m *machine) setUser(c *logv1.SetUser, res *logv1.Result) {
 	name := c.GetName()
 	if res.Refusal = checkUser(name, c.GetSettings()); res.Refusal != nil {
 		return
@@ -59,8 +59,7 @@ type UserQuota struct {
 	Jobs, Bytes int64
 }
 
-// UserQuotas lists the users with their own settings by name, those above after (empty: all), at most limit.
-func (m *Machine) UserQuotas(after string, limit int) (list []UserQuota) {
+func (m *machine) UserQuotas(after string, limit int) (list []UserQuota) {
 	m.userSettings.Ascend(after, func(name string, s *logv1.UserSettings) bool {
 		if len(list) >= limit {
 			return false
@@ -75,7 +74,7 @@ func (m *Machine) UserQuotas(after string, limit int) (list []UserQuota) {
 }
 
 // newUsersOf returns how many users a key has introduced in its current minute, and when that began.
-func (m *Machine) newUsersOf(name string) (n, since int64) {
+func (m *machine) newUsersOf(name string) (n, since int64) {
 	k, _ := m.apiKeys.Get(name) // the key that the command was judged by lacks those of this command
 	if since = k.GetNewUsersSinceMs(); k.GetNewUsers() == 0 || m.wall < since || m.wall-since >= minutesMillis {
 		return 0, m.wall
@@ -83,7 +82,7 @@ func (m *Machine) newUsersOf(name string) (n, since int64) {
 	return k.GetNewUsers(), since
 }
 
-func (m *Machine) checkNewUsers(who party) *logv1.Refusal {
+func (m *machine) checkNewUsers(who party) *logv1.Refusal {
 	name := who.key.GetName()
 	n, _ := m.newUsersOf(name)
 	return exceeds("key", name, "max_new_users_per_minute", n+who.plan.numbers().users, 1, who.key.GetQuota().GetMaxNewUsersPerMinute())
@@ -92,7 +91,7 @@ func (m *Machine) checkNewUsers(who party) *logv1.Refusal {
 // introduce counts a new user name against the key that chose it. A user who was never served goes
 // first, so a stream of new names could take every turn. Under a limit on their rate, new users are
 // therefore treated as just served.
-func (m *Machine) introduce(d *demand) {
+func (m *machine) introduce(d *demand) {
 	name := d.key.GetName()
 	m.introduced.Set(d.user, name)
 	m.ledger.chargeKey(name, &holding{heldUsers: 1}, 1)

@@ -44,11 +44,11 @@ type visitKey struct {
 	kind   logv1.VisitKind
 }
 
-func (m *Machine) isQueued(origin uint64, kind logv1.VisitKind) bool {
+func (m *machine) isQueued(origin uint64, kind logv1.VisitKind) bool {
 	return len(m.queued) > 0 && m.queued[visitKey{origin, kind}] != 0
 }
 
-func (m *Machine) queuedVisit(origin uint64, kind logv1.VisitKind) (visit, bool) {
+func (m *machine) queuedVisit(origin uint64, kind logv1.VisitKind) (visit, bool) {
 	if n := m.queued[visitKey{origin, kind}]; n != 0 {
 		return m.visits.Get(n)
 	}
@@ -56,7 +56,7 @@ func (m *Machine) queuedVisit(origin uint64, kind logv1.VisitKind) (visit, bool)
 }
 
 // pushVisit puts a visit at the end of the list.
-func (m *Machine) pushVisit(v visit) {
+func (m *machine) pushVisit(v visit) {
 	last, _, _ := m.visits.Max()
 	replaced, any := m.visits.Delete(m.queued[visitKey{v.origin, v.kind}])
 	if any {
@@ -66,7 +66,7 @@ func (m *Machine) pushVisit(v visit) {
 	m.countVisit(last+1, &v, 1)
 }
 
-func (m *Machine) dropVisit(origin uint64, kind logv1.VisitKind) {
+func (m *machine) dropVisit(origin uint64, kind logv1.VisitKind) {
 	if !m.isQueued(origin, kind) {
 		return
 	}
@@ -77,7 +77,7 @@ func (m *Machine) dropVisit(origin uint64, kind logv1.VisitKind) {
 }
 
 // countVisit indexes a visit that was added with this number (by 1), or was removed (by -1).
-func (m *Machine) countVisit(n uint64, v *visit, by int64) {
+func (m *machine) countVisit(n uint64, v *visit, by int64) {
 	if m.bytes += by * followUpBytes; by > 0 {
 		m.queued[visitKey{v.origin, v.kind}] = n
 	} else {
@@ -90,7 +90,7 @@ func (m *Machine) countVisit(n uint64, v *visit, by int64) {
 }
 
 // startVisits is called when a job settles.
-func (m *Machine) startVisits(j *logv1.Job) {
+func (m *machine) startVisits(j *logv1.Job) {
 	origin := originOf(j)
 	if j.Lineage.GetReplaced() {
 		m.priorClaimEnds(origin)
@@ -118,7 +118,7 @@ func (m *Machine) startVisits(j *logv1.Job) {
 
 // runVisits gives visits their turns until the log entry reaches maxFollowUpWork. A visit stays in the
 // list during its turn, because others ask whether it is pending.
-func (m *Machine) runVisits() {
+func (m *machine) runVisits() {
 	var unstored recount
 	for m.visits.Len() > 0 && m.batch.followed < maxFollowUpWork {
 		n, v, _ := m.visits.Min()
@@ -140,7 +140,7 @@ func (m *Machine) runVisits() {
 }
 
 // takeTurn continues a visit until m.batch.followed reaches until, and reports whether it is done.
-func (m *Machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
+func (m *machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
 	switch v.kind {
 	case announces:
 		if v.batch != 0 {
@@ -185,7 +185,7 @@ func (m *Machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
 }
 
 // endVisit does what must wait until a visit has left the list.
-func (m *Machine) endVisit(v *visit) {
+func (m *machine) endVisit(v *visit) {
 	if v.renews {
 		m.reshelveOrigin(v.origin)
 	}
@@ -202,7 +202,7 @@ func (m *Machine) endVisit(v *visit) {
 }
 
 // eachEdge calls one for the edges from a visit's origin, and reports whether none is left.
-func (m *Machine) eachEdge(tree *edgeTree, v *visit, until int, one func(to uint64)) (done bool) {
+func (m *machine) eachEdge(tree *edgeTree, v *visit, until int, one func(to uint64)) (done bool) {
 	for {
 		to, found := nextEdge(tree, v.origin, v.from)
 		if !found || m.batch.followed >= until {
@@ -216,7 +216,7 @@ func (m *Machine) eachEdge(tree *edgeTree, v *visit, until int, one func(to uint
 
 // adoptLinks runs when the state reaches format version 9. It turns the follow-ups into visits, and
 // starts to keep what unfinished and unsuccessful jobs need.
-func (m *Machine) adoptLinks() {
+func (m *machine) adoptLinks() {
 	for m.followUps.Len() > 0 {
 		_, f, _ := m.followUps.PopMin()
 		m.bytes -= followUpBytes
@@ -240,7 +240,7 @@ func (m *Machine) adoptLinks() {
 	m.reshelveLinked()
 }
 
-func (m *Machine) adoptFollowUp(f followUp) {
+func (m *machine) adoptFollowUp(f followUp) {
 	rec, stored := m.jobs.Find(f.job)
 	v := visit{status: status{origin: f.job}, from: f.membersFrom}
 	switch {

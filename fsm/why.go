@@ -159,20 +159,7 @@ type Change struct {
 	Signal          string
 }
 
-// Why explains the state of a job: where a waiting job stands, what binds it, and the smallest change that would start it; and the past of
-// every job. False: there is no such job. It is a function of the state, so every node gives the same at the same index.
-//
-// The answer holds as long as nothing happens but what it states: each claim's job ends well before the next claim, nobody enqueues,
-// cancels or changes settings, no schedule fires, no other worker claims, no lease ends, no other job becomes due, none expires, and no other coordinator
-// lets its next job into the lines. Jobs of the job's own coordinator take no turns of users when they end. A scheduled job will stand
-// behind all that wait now in its priority. A raised limit or a resumed queue lets in others too; they are counted.
-//
-// Lines are those of a lane that takes from this line alone, without a memory limit, of a worker for all users and kinds that is passed
-// over for no job. Start is about the lane with the fewest waits and ended claims; among those the one with the fewest claims ahead, then
-// the older session, then the lower lane. Claims ahead are counted for eight lanes at most, the first of each group that is alike.
-//
-// Cost: one pass over the waiting jobs, one over the live claims and one over the sessions, then a step per user for each lane compared.
-func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
+func (i *insight) Why(id JobID) (*WhyAnswer, bool) {
 	m := i.reader()
 	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
@@ -183,7 +170,7 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 	if rec.Job.State != pending && rec.Job.State != scheduled {
 		return a, true
 	}
-	q := &inquiry{Insight: i, m: m, rec: rec, job: rec.Job, answer: a, use: i.usage(0), due: i.wall}
+	q := &inquiry{insight: i, m: m, rec: rec, job: rec.Job, answer: a, use: i.usage(0), due: i.wall}
 	q.then = q.use
 	q.bindGates()
 	q.lookAtLanes()
@@ -199,8 +186,8 @@ const mostCounted = 1000
 
 // inquiry is one call of Why about a waiting job.
 type inquiry struct {
-	*Insight
-	m      *Machine // reads facts alone
+	*insight
+	m      *machine // reads facts alone
 	rec    *jobRec
 	job    *logv1.Job
 	answer *WhyAnswer

@@ -4,9 +4,9 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// Reasons says of many jobs of one insight what binds them. What all of them need is counted once.
-type Reasons struct {
-	insight *Insight
+// reasons is the implementation of [Reasons].
+type reasons struct {
+	insight *insight
 	use     *usage
 	fleet   *fleet
 	known   map[likeness]*WhyAnswer
@@ -21,14 +21,11 @@ type likeness struct {
 	resumes           bool
 }
 
-// Reasons of this insight. It costs a pass over the live claims and one over the sessions, and then one over the workers for each sort of job.
-func (i *Insight) Reasons() *Reasons {
-	return &Reasons{insight: i, use: i.usage(0), fleet: i.liveWorkers(), known: map[likeness]*WhyAnswer{}}
+func (i *insight) Reasons() *reasons {
+	return &reasons{insight: i, use: i.usage(0), fleet: i.liveWorkers(), known: map[likeness]*WhyAnswer{}}
 }
 
-// Of a job that waits: what binds it, as Why says it, but nothing of the jobs that go first, of its past, or of changes. Lane is one that could take
-// the job; nil: none could, so it waits until somebody changes something. nil: the job does not wait.
-func (r *Reasons) Of(id JobID) *WhyAnswer {
+func (r *reasons) Of(id JobID) *WhyAnswer {
 	rec, ok := r.insight.jobs.FindActive(uint64(id))
 	if !ok || rec.Job.State == running {
 		return nil
@@ -44,7 +41,7 @@ func (r *Reasons) Of(id JobID) *WhyAnswer {
 		return &answer
 	}
 	a := &WhyAnswer{Job: j, Index: r.insight.index, ClockMs: r.insight.wall, Steps: &logv1.Steps{}}
-	q := &inquiry{Insight: r.insight, m: r.insight.reader(), rec: rec, job: j, answer: a, use: r.use, then: r.use, due: r.insight.wall, fleet: r.fleet, brief: true}
+	q := &inquiry{insight: r.insight, m: r.insight.reader(), rec: rec, job: j, answer: a, use: r.use, then: r.use, due: r.insight.wall, fleet: r.fleet, brief: true}
 	q.bindGates()
 	q.lookAtLanes()
 	if len(q.lanes) > 0 {

@@ -88,7 +88,7 @@ type fleet struct {
 	backoffs map[uint64][]backoff                   // by session
 }
 
-func (i *Insight) liveWorkers() *fleet {
+func (i *insight) liveWorkers() *fleet {
 	f := &fleet{byName: map[string]*session{}, cover: map[coverKey]int{}, scopes: map[scheduler.ScopeID]*scheduler.Scope{}}
 	i.sessions.Scan(func(_ uint64, s *session) bool {
 		if s.worker {
@@ -124,7 +124,7 @@ func (q *inquiry) excludedUntil(s *session) int64 {
 	return 0
 }
 
-// othersServe is what Machine.othersServe says at a time.
+// othersServe is what machine.othersServe says at a time.
 func (q *inquiry) othersServe(rec *jobRec, wall int64) bool {
 	var scopes []*scheduler.Scope
 	for _, scope := range q.scopes { // only summed up
@@ -277,7 +277,7 @@ func (q *inquiry) takes(c *candidate) bool {
 	return c.session.hasSlot(c.use, c.name.Lane) && c.session.fits(c.use, c.name.Lane, &q.uses)
 }
 
-// excludedFrom is what Machine.excludedFrom says at a time.
+// excludedFrom is what machine.excludedFrom says at a time.
 func (q *inquiry) excludedFrom(s *session, wall int64) (out []JobID) {
 	for _, x := range lapsesOf(q.excluded, s.name) {
 		rec, ok := q.jobs.FindActive(x.job)
@@ -306,7 +306,7 @@ type usage struct {
 
 // usage counts all live claims but one (0: all) once. The jobs behind them are looked up only where a lane or worker has a budget, or limits
 // count them.
-func (i *Insight) usage(without uint64) *usage {
+func (i *insight) usage(without uint64) *usage {
 	u := &usage{workers: map[uint64]*workerUse{}, queues: map[string]int64{}, users: map[string]int64{}, in: map[userIn]int64{}, gates: map[gateID]int64{}}
 	m, limited := i.reader(), i.limited()
 	i.claims.Scan(func(fence uint64, c claim) bool {

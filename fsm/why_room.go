@@ -9,7 +9,7 @@ import (
 // This file has the part of Why that concerns memory, resources, holds and back-offs.
 
 // liveHolds returns the holds by session.
-func (i *Insight) liveHolds() map[uint64]*hold {
+func (i *insight) liveHolds() map[uint64]*hold {
 	holds := map[uint64]*hold{}
 	i.passed.Scan(func(id uint64, b bypass) bool {
 		if b.session != 0 {
@@ -22,7 +22,7 @@ func (i *Insight) liveHolds() map[uint64]*hold {
 }
 
 // liveBackoffs returns the back-offs by session.
-func (i *Insight) liveBackoffs() map[uint64][]backoff {
+func (i *insight) liveBackoffs() map[uint64][]backoff {
 	tracks, fences := map[uint64][]*track{}, map[uint64][]uint64{}
 	i.tracks.Scan(func(t *track) bool {
 		if t.PauseMs > 0 {
