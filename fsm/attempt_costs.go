@@ -6,14 +6,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// These belong to Rules.
-const (
-	// MaxAttemptCosts is how many of its latest attempts' costs a job keeps, beside the total of all.
-	MaxAttemptCosts = 32
-	// maxTotalCost is the highest number that every JSON parser represents exactly.
-	maxTotalCost = 1<<53 - 1
-)
-
 func costOf(j *logv1.Job, attempt int32) (cost int64, reported bool) {
 	for _, c := range j.Resume.GetCosts() {
 		if c.Attempt == attempt {

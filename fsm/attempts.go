@@ -12,12 +12,6 @@ import (
 // A job's steps say who ran each attempt, when, and how it ended, and the job has its last error.
 // Only the errors that a later attempt would overwrite are stored in addition.
 
-// Limits of the errors that a job keeps of its retried attempts. They belong to Rules.
-const (
-	MaxAttemptErrorBytes = 1 << 10 // of one attempt
-	MaxJobErrorBytes     = 8 << 10 // of all attempts, including 64 bytes for each
-)
-
 // keepError adds the error of the attempt that just failed to an edit, and drops the oldest errors
 // beyond the job's limit. It keeps nothing while the state is nearly full: a finish cannot be
 // refused, and a retry storm must not take the space of new jobs.

@@ -8,9 +8,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// MaxAudit is how many audit records are kept: the newest. It belongs to Rules.
-const MaxAudit = 10_000
-
 func auditLess(a, b *logv1.AuditRecord) bool {
 	return a.Index < b.Index || a.Index == b.Index && a.Place < b.Place
 }
@@ -86,9 +83,9 @@ func (m *machine) recordDeregister(s *session) {
 }
 
 func auditBytes(a *logv1.AuditRecord) int64 {
-	n := 128 + len(a.By) + len(a.Action)
+	n := auditOverhead + len(a.By) + len(a.Action)
 	for _, p := range a.About {
-		n += 64 + len(p.Key) + len(p.Value)
+		n += auditParamOverhead + len(p.Key) + len(p.Value)
 	}
 	return int64(n)
 }

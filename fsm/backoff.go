@@ -20,26 +20,6 @@ import (
 // A probe should not use up a job, so it is one with an attempt to spare. From format version 9, any
 // job will do if none has come for another pause, and a back-off that no probe renews expires.
 
-// DefaultWorkerBackoffMs is worker_backoff while neither the queue nor the cluster sets it.
-const DefaultWorkerBackoffMs = 10_000
-
-// These bounds belong to Rules.
-const (
-	// suspectFailures in a row back a worker off: from one user's jobs if they are that user's, and
-	// from all if there are this many without counting the user who has most.
-	suspectFailures = 3
-	// witnessFailures in a row end a witness. One is not enough, since healthy workers fail jobs too.
-	witnessFailures = 2
-	maxPauseFactor  = 32
-	expiryFactor    = 2 * maxPauseFactor // of worker_backoff, after a probe is due
-	maxWitnesses    = 64                 // that are looked at
-	maxOwnTracks    = 64
-	maxTracks       = 1 << 18
-	// reviewMillis is how often the lanes of backed-off workers are looked at. Probes are due at
-	// multiples of it.
-	reviewMillis = 1000
-)
-
 type track = logv1.TrackRecord
 
 func isWitness(t *track) bool { return t.Succeeded && t.Failures < witnessFailures }
@@ -154,7 +134,7 @@ func (m *machine) pause(t *track, j *logv1.Job) {
 	case t.PauseMs == 0 && clean:
 		t.PauseMs = first
 	case t.PauseMs > 0 && m.lease >= t.ProbeMs:
-		t.PauseMs = min(2*t.PauseMs, maxPauseFactor*first)
+		t.PauseMs = min(pauseGrowth*t.PauseMs, maxPauseFactor*first)
 	default: // there is no proof yet, or the job was already running when the pause began
 		return
 	}

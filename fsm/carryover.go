@@ -13,8 +13,6 @@ import (
 // the highest of them. So the IDs continue from a floor that rises with the clock, faster than any
 // cluster enqueues. The IDs of every discarded future are then below it.
 const (
-	// maxJobID is the highest ID that a float64, and so every JSON parser, represents exactly.
-	maxJobID = 1<<53 - 1
 	// jobIDsPerMilli is how fast the floor rises: two million IDs per second.
 	jobIDsPerMilli = 2000
 	// maxJobIDFloor is reached in 2150. It leaves 2^50 IDs even if the clock is far ahead.

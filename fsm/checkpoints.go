@@ -15,21 +15,6 @@ import (
 // ResumeRules is the first format version with checkpoints, children, signals and recorded costs.
 const ResumeRules = formatBounds
 
-// The limits of checkpoints. They belong to Rules.
-const (
-	MaxCheckpointNameBytes  = 128
-	MaxCheckpointValueBytes = 256 << 10
-	// MaxCheckpoints and MaxCheckpointBytes bound one job. The latter includes names and CheckpointOverhead.
-	MaxCheckpoints     = 10_000
-	MaxCheckpointBytes = 2 << 20
-	CheckpointOverhead = 64
-
-	// checkpointRecordBytes is what a checkpoint counts in the bytes of the state, beyond its size.
-	checkpointRecordBytes = 128
-	// maxInlineDrops is how many checkpoints are deleted without a follow-up.
-	maxInlineDrops = 16
-)
-
 const (
 	stepCheckpoint   = logv1.CheckpointType_CHECKPOINT_TYPE_STEP
 	cursorCheckpoint = logv1.CheckpointType_CHECKPOINT_TYPE_CURSOR

@@ -16,9 +16,6 @@ import (
 // A child is attached, and so kept out of the history, until its parent has succeeded and all of its
 // children have ended, or until the parent is deleted or retried without its checkpoints.
 
-// MaxChildDepth is how many ancestors a job can have. It belongs to Rules.
-const MaxChildDepth = 32
-
 // attachment is derived from an attached child: its parent's origin, and the outcome of its place.
 type attachment struct {
 	parent  uint64

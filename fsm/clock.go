@@ -6,12 +6,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// mostLeaseStep is the most by which one batch moves the lease clock, in milliseconds.
-const mostLeaseStep = 1000
-
-// far is later than every instant that a clock reaches, and leaves room to add two of it.
-const far = int64(1) << 61
-
 // advanceClocks: the wall clock never goes back, but by SetClock; the lease clock moves only between two batches of one leadership, so never faster than
 // real time (docs/architecture.md#clocks).
 func (m *machine) advanceClocks(b *logv1.Batch) {
@@ -54,9 +48,6 @@ func later(at, d int64) int64 {
 	}
 	return at + d
 }
-
-// mostTimers is how many timers of one kind a batch runs. One batch creates far fewer.
-const mostTimers = 4096
 
 // runTimers runs what is due, by (end, fence), (end, session), (end, job); the rest comes in the next batch.
 func (m *machine) runTimers() {

@@ -161,12 +161,6 @@ func Queueing(c *logv1.Command) (weight int, isUrgent, isLazy, addsNewJobs bool)
 	return max(1, row.weight(c)), row.urgency == urgent, row.urgency == lazy, row.growth == addsJobs
 }
 
-// itemsPerWeight is how many output parts or fire times cost as much as one simple command.
-const itemsPerWeight = 16
-
-// checkpointsPerWeight is the same for saving or deleting checkpoints.
-const checkpointsPerWeight = 4
-
 func unitWeight(*logv1.Command) int { return 1 }
 
 func outputWeight(c *logv1.Command) int { return len(c.GetOutput().GetParts()) / itemsPerWeight }

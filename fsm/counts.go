@@ -80,9 +80,6 @@ type userLive struct {
 	closed  bool  // running is at the limit
 }
 
-// idleLife is how long an idle user is remembered, in milliseconds: 30 days.
-const idleLife = 30 * 24 * 60 * 60 * 1000
-
 // userWorks counts one more job that is not history.
 func (m *machine) userWorks(name string) *userLive {
 	u := m.userLive[name]

@@ -4,13 +4,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// maxExpiredInClaim is how many overdue picks one claim expires when the timers have fallen behind.
-// It then returns no job, and the next batch continues. It belongs to Rules.
-const maxExpiredInClaim = 16
-
-// expiredError is the error of an expired job, unless a handler has left one.
-const expiredError = "expired: no attempt started before the deadline of start_within"
-
 // setDeadline fixes the deadline of a job that becomes pending for the first time.
 func (m *machine) setDeadline(j *logv1.Job) {
 	if j.Attempt > 0 || j.StartByMs != 0 || m.rules < 8 {

@@ -4,10 +4,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// maxDeleteWork is the number of jobs and pieces of output after which one command stops deleting.
-// It belongs to Rules.
-const maxDeleteWork = 4096
-
 func (m *machine) delete(id uint64, res *logv1.Result) {
 	if _, res.Refusal = m.deleteFinished(id); res.Refusal == nil && m.byOperator() {
 		m.record("delete_job", "job", number(id))

@@ -16,17 +16,9 @@ import (
 // ones. Those are its members, which can name nothing but each other. A retry adds no edge; see
 // lineage.go.
 
-const (
-	// MaxAfter is how many jobs one job can name in its option after. It belongs to Rules.
-	MaxAfter = 100
-	// MaxAfterAtOnce is how many the jobs of one request can name together, which bounds the time
-	// that its log entry takes. The API enforces it.
-	MaxAfterAtOnce = 5 * MaxJobsAtOnce
-	// SealWithinMs is how long after its enqueue an unsealed batch expires. It belongs to Rules.
-	SealWithinMs = 24 * 60 * 60 * 1000
-
-	neverSealedError = "expired: the batch was not sealed within 24 hours"
-)
+// MaxAfterAtOnce is how many the jobs of one request can name together, which bounds the time
+// that its log entry takes. The API enforces it.
+const MaxAfterAtOnce = 5 * MaxJobsAtOnce
 
 // IsBlocked reports whether a job waits for a prerequisite, for its seal, or as a retry in place for
 // its follow-ups or the claim of the original.

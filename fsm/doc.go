@@ -50,7 +50,8 @@
 //	repeat*, pulse    the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
-//	limits.go         bounds of what is stored; the defaults are in settings.go
+//	replay_constants.go  the budgets, bounds, sizes and defaults that a log's meaning depends on
+//	limits.go         checks of commands against those bounds
 //	reads.go, why*.go questions about the state; an Insight answers them beside Apply
 //	search.go         which jobs match a filter, at a bounded cost
 //	snapshot, restore how the state is written and read, and checked while it is read

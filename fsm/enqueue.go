@@ -388,9 +388,6 @@ func (m *machine) checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()), checkTrace(n.GetTrace()), checkUnique(n))
 }
 
-// keyLife is how long an idempotency key is kept, in milliseconds. It outlives its job.
-const keyLife = 24 * 60 * 60 * 1000
-
 // keyOf is the name of the key in the table: a key belongs to its user. Neither holds a NUL.
 func keyOf(n *logv1.NewJob) string {
 	if n.GetIdempotencyKey() == "" {
@@ -403,7 +400,7 @@ func keyBytes(id string) int64 {
 	if id == "" {
 		return 0
 	}
-	return 256 + 2*int64(len(id))
+	return idempotencyKeyOverhead + 2*int64(len(id))
 }
 
 func keyReused(n *logv1.NewJob) *logv1.Refusal {

@@ -172,9 +172,9 @@ func (p *plan) hold(key uniqueID, h keyHolder) {
 // uncheckedBytes is the most that an enqueue adds to the state beyond what admit checks: a step, and
 // perhaps follow-ups. A plan must count it, or a later job could pass the plan and then be refused.
 func uncheckedBytes(n *logv1.NewJob, by string, rules uint32) int64 {
-	stepBytes := int64(48)
+	stepBytes := int64(plannedStepBytes)
 	if rules >= formatBounds {
-		stepBytes += 24 // see requestedPriority
+		stepBytes += plannedPriorityBytes
 	}
 	followUps := int64(len(n.GetLimits().GetAfter()))
 	if rules < RepairRules {

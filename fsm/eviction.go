@@ -11,10 +11,6 @@ import (
 // the largest owner may have nothing to give yet. Smaller owners then lose only what they would also
 // lose if its jobs could be deleted now, and meanwhile its jobs do not count against them.
 
-// maxOwnerLooks is how many of the largest keys, and of the largest users of each, one eviction
-// considers before it takes from the one with the oldest job. It belongs to Rules.
-const maxOwnerLooks = 16
-
 // victim is a finished job, and the earliest wall time at which it can be evicted.
 type victim struct {
 	job uint64

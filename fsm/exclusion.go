@@ -9,9 +9,6 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// mostExclusions is how many jobs a worker, by name, can be excluded from.
-const mostExclusions = 100
-
 // lapse is that a worker failed or lost a job. One with a lower age goes first when there are too many.
 type lapse struct {
 	worker string

@@ -254,7 +254,7 @@ func (m *machine) giveBack(fence uint64) logv1.ClaimStatus {
 func (m *machine) backoff(j *logv1.Job) int64 {
 	l := m.limitsOf(j)
 	delay, factor, most := l.firstBackoff(), int64(pick(l, factorField)), l.maxBackoff()
-	for i := int32(1); i < j.Charged && delay < most && i < 1024; i++ {
+	for i := int32(1); i < j.Charged && delay < most && i < backoffStepsBound; i++ {
 		if delay > most/factor*100+100 {
 			return most
 		}

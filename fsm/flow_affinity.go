@@ -15,9 +15,6 @@ import (
 // 9, a job is overdue affinity_wait after it was first passed. A lane takes the job that has been
 // overdue longest, but only once in affinity_wait, so that many users do not mean many loads.
 
-// maxOverdueLooks is how many overdue jobs one claim looks at. It belongs to Rules.
-const maxOverdueLooks = 64
-
 // warmth is immutable once stored; nil is that of a cold worker.
 type warmth = logv1.WarmRecord
 

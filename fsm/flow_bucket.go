@@ -13,9 +13,6 @@ type bucket struct {
 	units, fraction       int64
 }
 
-// defaultBurstDivisor makes the default burst a sixth of the amount.
-const defaultBurstDivisor = 6
-
 // mulDiv returns (a*b + add) / by and the remainder. Nothing is negative, and the quotient saturates at far.
 func mulDiv(a, b, add, by int64) (quotient, remainder int64) {
 	high, low := bits.Mul64(uint64(a), uint64(b))

@@ -14,14 +14,6 @@ import (
 // This file has what flow control adds to a claim: which job it gets, what it is charged, and how its
 // end settles that.
 
-// These numbers belong to Rules.
-const (
-	// defaultPauseMs is the pause of a limit for which a worker names no length.
-	defaultPauseMs = 1000
-	// maxScarceLimits is how many of them one claim looks at.
-	maxScarceLimits = 8
-)
-
 // choice is the job that a lane gets, and why it is not the one that its line would give.
 type choice struct {
 	scheduler.Pick

@@ -91,9 +91,6 @@ type gateLive struct {
 	gateUse
 }
 
-// maxGateTimerMs bounds how far ahead a timer is set, however large a debt is.
-const maxGateTimerMs = MaxPeriodMs
-
 // admitsAt returns the earliest time at which the pause and the buckets admit a job.
 func (g *gate) admitsAt() int64 {
 	return max(g.paused, later(g.filled, max(g.starts.until(1), g.cost.until(1))))
@@ -221,7 +218,7 @@ func (m *machine) dropGate(g *gate) {
 	m.bytes -= gateBytes(g.gateID)
 }
 
-func gateBytes(id gateID) int64 { return int64(512 + len(id.User) + len(id.Key)) }
+func gateBytes(id gateID) int64 { return int64(gateOverhead + len(id.User) + len(id.Key)) }
 
 func (l *ledger) countGate(g *gate, by int64) {
 	if !g.Whole {

@@ -18,9 +18,6 @@ import (
 // limit is then left alone for as long. If the wider limit never opened in that time, as with long
 // jobs, the next hold is twice as long.
 
-// maxHoldDoublings belongs to Rules.
-const maxHoldDoublings = 5
-
 // limitHold is kept from the first time that a later job closes a limit which a waiting job needs, for
 // as long as such a job is pending.
 type limitHold struct {

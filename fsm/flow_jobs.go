@@ -14,10 +14,6 @@ import (
 
 // This file says which limits a job has, and counts the jobs of each.
 
-// maxKeyBacklogs is in how many combinations of queue, kind and shape one key can have unfinished
-// jobs: opening or closing the key costs a step for each. It belongs to Rules.
-const maxKeyBacklogs = 64
-
 // named is the limits of a job.
 type named struct {
 	limits [3]string // by scheduler.PerCluster, PerUser and PerKey

@@ -14,9 +14,6 @@ import (
 
 // This file has the commands with which operators define and pause limits.
 
-// maxOverrides of all limits together. It belongs to Rules.
-const maxOverrides = 100_000
-
 const (
 	perCluster = logv1.LimitPer_LIMIT_PER_CLUSTER
 	perUser    = logv1.LimitPer_LIMIT_PER_USER

@@ -11,16 +11,8 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// The defaults of flow control.
-const (
-	DefaultMaxPauseMs     = 3_600_000
-	DefaultMaxKeys        = 100_000
-	DefaultAffinityWaitMs = 30_000
-	// ShareWindowMs is the period that UserShare.RunMs covers.
-	ShareWindowMs = 300_000
-	// FlowRules are the first that know limits, shares and affinities.
-	FlowRules = 8
-)
+// FlowRules are the first that know limits, shares and affinities.
+const FlowRules = 8
 
 // JoinLimits returns the log's form of limited_by.
 func JoinLimits(entries []string) string { return strings.Join(entries, "\n") }

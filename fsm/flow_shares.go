@@ -19,17 +19,6 @@ import (
 // The users of a scarce limit have accounts too, charged the time that the limit takes to regain what
 // a job uses. That makes starts, costs and run time comparable.
 
-// These numbers belong to Rules.
-const (
-	// unitsPerCharge keeps a charge divided by the largest weight above zero.
-	unitsPerCharge  = 1024
-	firstEstimateMs = 1000
-	// scarceMs is how long a limit counts as scarce after it opened.
-	scarceMs = 60_000
-	// maxCharge keeps accounts far from overflowing.
-	maxCharge = int64(1) << 50
-)
-
 type account struct {
 	user          string
 	line          scheduler.Line
@@ -165,7 +154,9 @@ func (m *machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool)
 	}
 }
 
-func nextEstimate(estimate, runMs int64) int64 { return max((3*estimate+runMs)/4, 1) }
+func nextEstimate(estimate, runMs int64) int64 {
+	return max(((estimateDivisor-1)*estimate+runMs)/estimateDivisor, 1)
+}
 
 // slide moves the account's window to the one that contains now.
 func (a *account) slide(now int64) {

@@ -12,18 +12,6 @@ import (
 //
 // This file has the follow-ups of format version 8. visit.go has those of later versions.
 
-// These belong to Rules.
-const (
-	// maxFollowUpWork is how many dependents and members one log entry visits. A visit can cancel a
-	// job, so this is about the work of the largest enqueue.
-	maxFollowUpWork = 1024
-	// followUpTurn is how many of them one follow-up visits before it goes to the end of the list,
-	// so that a large batch does not hold up the dependencies of others.
-	followUpTurn = 128
-	// followUpBytes is what a follow-up counts in the bytes of the state.
-	followUpBytes = 128
-)
-
 // firstMember is below the ID of every member.
 const firstMember = 1
 

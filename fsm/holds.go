@@ -12,9 +12,6 @@ import (
 // that would pass it hold_after later holds room for it instead: it acts as if the job were already
 // running, and gives it the lane as soon as it fits. A job has at most one hold, and so has a worker.
 
-// DefaultHoldAfterMs is hold_after while neither the queue nor the cluster sets it.
-const DefaultHoldAfterMs = 30_000
-
 // bypass says that a pending job was passed.
 type bypass struct {
 	passed  int64  // lease clock of the first time in this wait

@@ -9,9 +9,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// MaxRemovedNodes is how many removed nodes are remembered; beyond it the one that was removed first is forgotten. It belongs to Rules.
-const MaxRemovedNodes = 1024
-
 // nameCluster gives the cluster its identity, once. The same one again changes nothing: two leaders may have sent it.
 func (m *machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
 	reserve := int64(n.GetReservePercent())

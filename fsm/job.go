@@ -48,9 +48,6 @@ func checkMove(j *logv1.Job, from, to logv1.State) {
 
 type jobRec = jobstore.Record
 
-// mostEarlier is how many finishes of former claims a job keeps. It belongs to Rules.
-const mostEarlier = 8
-
 // put stores the new record in place of the old one (nil: a new job), and keeps the counts, the bytes, the board and the due times.
 func (m *machine) put(old, rec *jobRec) {
 	j, from := rec.Job, none

@@ -180,12 +180,11 @@ func someOf(names []string) string {
 	if len(names) == 0 {
 		return "none"
 	}
-	const most = 5
-	list := make([]string, 0, most+1)
-	for _, name := range names[:min(len(names), most)] {
+	list := make([]string, 0, listedNames+1)
+	for _, name := range names[:min(len(names), listedNames)] {
 		list = append(list, shown(name))
 	}
-	if len(names) > most {
+	if len(names) > listedNames {
 		list = append(list, "...")
 	}
 	return strings.Join(list, ", ")

@@ -34,9 +34,6 @@ func keptResultLess(a, b keptResult) bool {
 // keeper is how much one user keeps, by measure.
 type keeper [byAge]int64
 
-// maxInlineReleases is how many prerequisites a job releases without a follow-up. It belongs to Rules.
-const maxInlineReleases = 4
-
 // isKept reports whether a job, once it has settled, is kept out of the history.
 func (m *machine) isKept(j *logv1.Job) bool {
 	if len(m.keptFor) > 0 && m.keptFor[j.Id] > 0 {

@@ -11,20 +11,6 @@ import (
 
 // API keys: who may call, and what he may do. See judge.go for what their limits mean. The keys of enqueue.go are idempotency keys.
 
-// Limits of API keys. They belong to Rules.
-const (
-	MaxAPIKeys        = 10_000
-	MaxKeyNameBytes   = 64
-	MaxKeyValues      = 1000 // users, queues or kinds that a key names
-	MaxKeyUses        = 1000 // in one command
-	mostSecrets       = 2    // that last; two while the key is rotated
-	mostBrowsers      = 32   // secrets that are sessions of browsers
-	mostEndingBytes   = 16
-	mostNoteParams    = 64
-	apiKeyOverhead    = 512
-	apiSecretOverhead = 128
-)
-
 // apiKeyLive is derived from an API key and its live sessions. It is kept while there is one of both.
 type apiKeyLive struct {
 	sessions []uint64 // rising
@@ -109,9 +95,6 @@ func (m *machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 		m.record("put_key", about...)
 	}
 }
-
-// revisionBits are room for the place in a batch. So no revision comes again, also when a key is made anew under its former name.
-const revisionBits = 16
 
 // secretsAfter a PutKey: those that are valid, and the new one. Of too many the oldest goes.
 func (m *machine) secretsAfter(old []*logv1.Secret, p *logv1.PutKey) ([]*logv1.Secret, *logv1.Refusal) {
@@ -373,7 +356,7 @@ func apiKeyBytes(k *logv1.ApiKey) int64 {
 	n := apiKeyOverhead + len(k.Name) + len(k.Description) + len(k.Group) + len(k.Prefix) + len(k.CreatedBy) + apiSecretOverhead*len(k.Secrets)
 	for _, list := range [][]string{k.Users, k.Queues, k.Kinds} {
 		for _, name := range list {
-			n += 16 + len(name)
+			n += apiKeyValueOverhead + len(name)
 		}
 	}
 	return int64(n)

@@ -85,14 +85,6 @@ type loss struct {
 	text        string
 }
 
-// The errors of lost attempts, since format version 9. They belong to Rules, and name no worker or
-// duration, so that equal causes are found and grouped together.
-const (
-	leaseError    = "the worker was lost: it sent no heartbeat before the lease expired"
-	runLimitError = "the attempt exceeded max_run and timed out"
-	goneError     = "the worker was lost: another process took over its name"
-)
-
 func isLossError(text string) bool {
 	return text == leaseError || text == runLimitError || text == goneError
 }

@@ -12,62 +12,18 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// DefaultQueue of a job that names none.
-const DefaultQueue = "default"
-
-// Limits of what callers send, for the API and the machine alike. Lengths are bytes, times
-// milliseconds. They belong to Rules.
+// Limits that the API draws tighter than the machine. Any version may raise one up to the machine's,
+// which is in replay_constants.go.
 const (
-	MaxPayloadBytes   = 1 << 20 // of a payload or a result
-	MaxErrorBytes     = 16 << 10
-	MaxKeyBytes       = 256  // of an idempotency key
-	MaxJobsAtOnce     = 1000 // that one command enqueues, cancels or retries
-	MaxFences         = 4096 // in one heartbeat or release
-	MaxKinds          = 1000 // that a worker names
-	MaxMemoryBytes    = 1 << 62
-	MinLeaseMs        = 3000
-	MinHeartbeatMs    = 1000
-	MaxAppendParts    = 1024    // in one call that appends output
-	MaxAppendBytes    = 1 << 20 // in one call that appends output, or with a finish
-	MaxProgressBytes  = 1 << 10 // of the message
-	MaxNeeds          = 4       // counted resources that a job names
-	MaxResources      = 16      // counted resources that a worker declares
-	MaxPrefixBytes    = 32      // of an API key's prefix
-	MaxReservePercent = 50
-	MaxTraceBytes     = 512 // of a traceparent, and of a tracestate
-	MaxLimits         = 1000
-	MaxJobLimits      = 3                 // that a job or a queue names: one per cluster, user and key
-	MaxLimitKeyBytes  = 256               // a key has no control characters; a limit's name is like a coordinator's
-	MaxLimitQueues    = 64                // to which a limit is restricted
-	MaxAmount         = 1_000_000_000_000 // of a cost, a rate, a burst and max_running
-	MaxPeriodMs       = 366 * 24 * 3600 * 1000
-	MaxLimitKeys      = 1_000_000 // users and keys that all limits track together
-	MaxWeight         = 1000
-	MaxWarm           = 8
-)
-
-// Limits that the API draws tighter than the machine. The first number is the API's, and any version
-// may raise it up to the second, which is the machine's and belongs to Rules.
-const (
-	MaxTextBytes, mostName              = 128, 256  // of a kind, a user, a worker, the key of a label
-	MaxLabelBytes, mostText             = 128, 4096 // of the value of a label
-	MaxAddressBytes, mostAddress        = 256, 4096 // of a node
-	MaxLabels, mostLabels               = 16, 64
-	MaxAttempts, mostAttempts           = 1_000_000, math.MaxInt32
-	MaxFactorPercent, mostFactorPercent = 100_000, 1_000_000 // of a back-off
+	MaxTextBytes     = 128 // of a kind, a user, a worker, the key of a label
+	MaxLabelBytes    = 128 // of the value of a label
+	MaxAddressBytes  = 256 // of a node
+	MaxLabels        = 16
+	MaxAttempts      = 1_000_000
+	MaxFactorPercent = 100_000 // of a back-off
 	// Ten years, and for an instant the end of the year 9999.
-	MaxDurationMs, mostMillis = 10 * 366 * 24 * 3600 * 1000, int64(1) << 53
-	MaxInstantMs              = 253_402_300_799_000
-)
-
-// Bounds of the machine alone. They belong to Rules.
-const (
-	mostLanes = 64
-	mostChain = 64
-	// mostScopes is how many different scopes live workers may have: a job stands in the lines once more for each that it is in.
-	mostScopes   = 256
-	mostNodes    = 1000
-	mostProgress = 1_000_000 // parts per million
+	MaxDurationMs = 10 * 366 * 24 * 3600 * 1000
+	MaxInstantMs  = 253_402_300_799_000
 )
 
 func refuse(reason logv1.Reason, params ...string) *logv1.Refusal {
@@ -79,7 +35,7 @@ func refuse(reason logv1.Reason, params ...string) *logv1.Refusal {
 }
 
 func invalid(field, value, want string) *logv1.Refusal {
-	if len(value) > 64 || !utf8.ValidString(value) {
+	if len(value) > quotedValueBytes || !utf8.ValidString(value) {
 		value = strconv.Itoa(len(value)) + " bytes"
 	}
 	return refuse(logv1.Reason_REASON_INVALID, "field", field, "value", value, "want", want)

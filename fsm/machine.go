@@ -17,8 +17,6 @@ type Fence = scheduler.Fence
 // SessionID is a session's number; never reused.
 type SessionID uint64
 
-const fenceBits = 40
-
 // machine is the implementation of [Machine].
 type machine struct {
 	observer func(Transition) // see Observe

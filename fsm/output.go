@@ -152,21 +152,6 @@ func (m *machine) grown() []JobID {
 // A stream ends where its last piece ends, which is kept also when it is empty: so the end is known when nothing else is left. Of all
 // streams of a job together the newest max_output_bytes are kept, or a little less, but never less than seven eighths of that.
 
-// Bounds of streams. They belong to Rules.
-const (
-	leastChunk     = 4 << 10 // a last piece is shorter; also what an append may copy at most
-	mostChunk      = 64 << 10
-	mostStreams    = 64 // of one job: those of its last attempts with output
-	streamOverhead = 128
-	chunkOverhead  = 96
-)
-
-// DefaultOutputBytes of one job are kept unless max_output_bytes says otherwise; that is MostOutputBytes at most. They belong to Rules.
-const (
-	DefaultOutputBytes = 1 << 20
-	MostOutputBytes    = 64 << 20
-)
-
 // piece is a part of a stream. Its bytes never change, but a last piece can grow; see appendToLast.
 type piece struct {
 	job     uint64
@@ -211,8 +196,9 @@ func (m *machine) appendOutput(last piece, data []byte) {
 		m.makeStream(last)
 	}
 	most := m.maxOutput()
-	whole := int(max(leastChunk, min(mostChunk, most/8))) // so at least seven eighths of what may be kept are
-	if over := int64(len(data)) - most; over > 0 {        // what was before goes in any case
+	// So at least seven eighths of what may be kept are.
+	whole := int(max(leastChunk, min(mostChunk, most/chunkDivisor)))
+	if over := int64(len(data)) - most; over > 0 { // what was before goes in any case
 		last.offset, last.data = last.end()+uint64(over), nil
 		m.setLast(last)
 		m.trimOutput(job, 0)
@@ -237,7 +223,7 @@ func (m *machine) appendOutput(last piece, data []byte) {
 
 // trimOutput keeps the newest bytes of a job's output: at most this many, and at least seven eighths of that.
 func (m *machine) trimOutput(job uint64, most int64) {
-	for m.kept[job] > most && m.dropOldest(job, m.kept[job]-most, most/8) {
+	for m.kept[job] > most && m.dropOldest(job, m.kept[job]-most, most/chunkDivisor) {
 	}
 }
 

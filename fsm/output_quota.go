@@ -19,16 +19,6 @@ import (
 // the byte quota of their user, queue and API key. Refusing them would fail the job, so a batch in
 // which they grow drops older extras of the same holder instead.
 
-// These numbers belong to Rules.
-const (
-	// leastExtrasShare: the extras can always take a quarter of the quota, so that jobs can stream
-	// beside a backlog that fills it.
-	leastExtrasShare = 4
-	// maxExtrasDrops bounds the work for one holder of one job whose extras grew.
-	maxExtrasDrops = 4096
-	shortenedMark  = "\n[truncated]"
-)
-
 // extrasHolder is a user, a queue or an API key.
 type extrasHolder struct {
 	of   uint8
@@ -197,7 +187,7 @@ func (m *machine) dropExtras(id uint64, over int64) {
 	}
 	keep := max(before-over, 0)
 	if j.State == running {
-		keep = max(keep, before/2)
+		keep = max(keep, before/runningOutputDivisor)
 	}
 	m.trimOutput(id, keep)
 	m.ledger.countOutput(j, m.kept[id]-before)

@@ -171,7 +171,7 @@ func (f *facts) reserveOf(most int64) int64 {
 }
 
 // littleOf returns the most that a holder may have of a bound while it uses the reserve.
-func littleOf(reserve int64) int64 { return max(reserve/10, 2) }
+func littleOf(reserve int64) int64 { return max(reserve/littleDivisor, leastLittle) }
 
 // checkReserves is checkReserve for each bound of which something is asked.
 func (m *machine) checkReserves(who party, asked *holding) *logv1.Refusal {
@@ -242,13 +242,6 @@ func (m *machine) roomForSession(worker bool) *logv1.Refusal {
 	}
 	return m.checkGrowth(party{by: m.batch.by, key: m.batch.key}, &holding{heldSessions: 1})
 }
-
-// Since format version 9, each API key can have ownScopes scopes even if other keys have used up
-// mostScopes, up to maxScopesOfAllKeys in the cluster. They belong to Rules.
-const (
-	ownScopes          = 16
-	maxScopesOfAllKeys = 4 * mostScopes
-)
 
 // roomForScope checks a scope that no worker has yet, for a worker of the sender.
 func (m *machine) roomForScope() *logv1.Refusal {

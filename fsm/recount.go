@@ -16,10 +16,6 @@ import (
 //   - else the outcome of the first job. Only a member can be unfinished without a record, until its
 //     first job settles.
 
-// maxToldBatches is how many levels of nested batches a retry reopens in its own log entry. Follow-ups
-// do the rest. It belongs to Rules.
-const maxToldBatches = 8
-
 type edgeTree = btree.BTreeG[edge]
 
 // status is what a place means to the jobs that wait for it.

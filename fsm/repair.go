@@ -15,17 +15,6 @@ import (
 //
 // A job remembers the newest repair that has passed it in each direction, so a walk is linear.
 
-// These belong to Rules.
-const (
-	// maxRepairReports is how many of the newest repairs have a report.
-	maxRepairReports = 1024
-	// maxSeparateRetries is how many separate retries a repair follows from the job that it names.
-	maxSeparateRetries = 16
-	// An automatic retry counts as retryWork visits, and one more for each retryBytesPerWork of its payload.
-	retryWork         = 4
-	retryBytesPerWork = 4 << 10
-)
-
 const (
 	retriesNone             = logv1.RetryScope_RETRY_SCOPE_UNSPECIFIED
 	retriesCancelledMembers = logv1.RetryScope_RETRY_SCOPE_CANCELLED_MEMBERS

@@ -12,12 +12,9 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// mostOpen is how many numbers of a session may be unanswered.
-const mostOpen = 1024
-
 // answerBytes is what a stored answer holds alive.
 func answerBytes(res *logv1.Result) int64 {
-	n := int64(256)
+	n := int64(answerOverhead)
 	claim := res.GetClaim()
 	if f := res.GetFinish(); f != nil {
 		claim = f.GetNext()
@@ -25,7 +22,8 @@ func answerBytes(res *logv1.Result) int64 {
 	if j := claim.GetJob(); j != nil {
 		n += jobstore.JobBytes(j)
 	}
-	return n + 16*int64(len(res.GetEnqueue().GetOutcomes())) + 128*int64(len(res.GetMany().GetOutcomes()))
+	return n + enqueueOutcomeBytes*int64(len(res.GetEnqueue().GetOutcomes())) +
+		manyOutcomeBytes*int64(len(res.GetMany().GetOutcomes()))
 }
 
 var deterministic = proto.MarshalOptions{Deterministic: true}

@@ -8,11 +8,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// From format version 9, a payload of minSummarized bytes enters the hash of its request as a length
-// and a CRC-32C, which takes a tenth of the time of SHA-256. The hash only reveals a client that reuses a
-// request number by mistake.
-const minSummarized = 8 << 10
-
 // requestHash returns the hash by which a numbered command is compared with its stored answer.
 func (m *machine) requestHash(c *logv1.Command) digest {
 	if m.batch.rules < formatBounds || !slices.ContainsFunc(c.GetEnqueue().GetJobs(), isSummarized) {

@@ -11,14 +11,6 @@ import (
 // version 9, an API key whose answers take more than its share keeps only the jobs of live claims,
 // and has to acknowledge other large answers before it gets more.
 
-// These numbers belong to Rules.
-const (
-	// keyAnswersShare: a key's share is this fraction of max_state_bytes.
-	keyAnswersShare = 16
-	// maxSessionAnswerBytes is more than mostOpen answers of single enqueues take.
-	maxSessionAnswerBytes = 512 << 10
-)
-
 // limitAnswers runs before a numbered command that has no stored answer.
 func (m *machine) limitAnswers(c *logv1.Command) *logv1.Refusal {
 	if m.batch.key == nil || m.rules < formatBounds {

@@ -410,9 +410,8 @@ func (m *machine) rebuildStalled() {
 const MostEpoch = 1<<23 - 1
 
 const (
-	firstMinute   = 1_767_225_600_000 / 60_000 // 2026-01-01 00:00 UTC, in minutes since 1970
-	sparedEpochs  = 1 << 16                    // kept for when the minutes have used up the others, in 2041
-	minutesMillis = 60_000
+	firstMinute  = 1_767_225_600_000 / 60_000 // 2026-01-01 00:00 UTC, in minutes since 1970
+	sparedEpochs = 1 << 16                    // kept for when the minutes have used up the others, in 2041
 )
 
 // NextEpoch is one for a cluster that is restored or recovered: larger than the old one, and than the minutes since 2026-01-01, so that one

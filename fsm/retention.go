@@ -2,10 +2,6 @@ package fsm
 
 import "math"
 
-// leastKept is how long a job that has ended is kept at least, in milliseconds, whatever the settings say: whoever waits for it learns how it
-// ended, also when its node fails and another one is asked. It belongs to Rules.
-const leastKept = 10_000
-
 // runRetention deletes history: by age and number of each queue, then by the bytes and the number of all jobs. Bounded for each batch.
 func (m *machine) runRetention() {
 	left := mostTimers
@@ -81,7 +77,7 @@ func (m *machine) shortOfBytes() bool { return m.excess(m.bytes, m.settings.GetM
 // excess is how much must be evicted. It keeps its distance from a large reserve too, in which
 // enqueues are refused earlier.
 func (m *machine) excess(used, most int64) int64 {
-	return used - (most - max(most/8, m.reserveOf(most)+most/16))
+	return used - (most - max(most/evictionDivisor, m.reserveOf(most)+most/reserveMarginDivisor))
 }
 
 // indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.

@@ -9,9 +9,6 @@ import (
 // The schedules and jobs of an API key outlive it. Since format version 9, so do its quotas: they
 // apply until a key of the same name replaces them.
 
-// maxRemainingSchedules is how many schedules the result of a revocation names. It belongs to Rules.
-const maxRemainingSchedules = 100
-
 // keepQuota remembers what limits the schedules and jobs of a key that no longer exists.
 func (f *facts) keepQuota(k *logv1.ApiKey) {
 	if f.revoked.Delete(k.GetName()); !hasRole(k, logv1.Role_ROLE_OPERATOR) {

@@ -9,9 +9,6 @@ import (
 // the hard bounds on shapes allow. That is checked when the job becomes pending. Workers come and go,
 // so every second a further part of these jobs is checked again.
 
-// maxRoundedLooks is how many jobs one batch checks for each of those reasons. It belongs to Rules.
-const maxRoundedLooks = 256
-
 // indexRounded keeps the set of pending jobs that reserve more memory than they ask for.
 func (m *machine) indexRounded(j *logv1.Job, from logv1.State) {
 	if j.State != pending || ReservedBytes(j) == j.MemoryBytes {

@@ -76,13 +76,6 @@ func scheduleOf(r *logv1.ScheduleRecord) *scheduleRec {
 			lastLate: t.GetLastLateMs(), sumLate: t.GetSumLateMs(), mostLate: t.GetMostLateMs()}}
 }
 
-// What schedules cost beside their own bytes: the records and their entries in the indexes.
-const (
-	scheduleOverhead = 768
-	waitingTickBytes = 96
-	tickOverhead     = 256
-)
-
 // size is what the schedule counts in the bytes of the state, without its ticks.
 func (r *scheduleRec) size() int64 { return scheduleBytes(r.def) }
 

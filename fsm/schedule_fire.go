@@ -244,11 +244,10 @@ func (s *scheduleStep) late(fire int64) int64 { return max(0, s.m.wall-fire-s.re
 // MisfireGraceMs is how late a tick of a schedule may still run; -1: however late it is. periodMs is
 // how far the next tick is away, 0 if there is none.
 func MisfireGraceMs(s *logv1.Schedule, periodMs int64) int64 {
-	const least = 60_000
 	if s.MisfireGraceMs != nil {
 		return *s.MisfireGraceMs
 	}
-	return max(least, periodMs)
+	return max(defaultMisfireGraceMs, periodMs)
 }
 
 // tooLate: later than its grace, strictly.

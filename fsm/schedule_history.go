@@ -82,12 +82,6 @@ func (s *scheduleStep) flush() {
 	}
 }
 
-// How many tick records of a schedule are kept, the newest: at least fewTicks. They belong to Rules.
-const (
-	mostTicks = 64
-	fewTicks  = 8 // while less than an eighth of the bytes of the state is left, of each schedule that goes on ticking
-)
-
 func (m *machine) keptTicks() int {
 	if m.shortOfBytes() {
 		return fewTicks
@@ -102,7 +96,7 @@ func tickLess(a, b *logv1.TickRecord) bool {
 func tickBytes(t *logv1.TickRecord) int64 {
 	n := tickOverhead
 	for _, p := range t.GetRefusal().GetParams() {
-		n += 32 + len(p.GetKey()) + len(p.GetValue())
+		n += tickParamOverhead + len(p.GetKey()) + len(p.GetValue())
 	}
 	return int64(n)
 }

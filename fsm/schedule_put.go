@@ -201,28 +201,8 @@ func (m *machine) resumeSchedule(p *logv1.ResumeSchedule, res *logv1.Result) {
 	res.Value = scheduleAnswer(s.rec, logv1.ScheduleChange_SCHEDULE_CHANGE_UPDATED)
 }
 
-// Limits of schedules, of the API and the machine alike. They belong to Rules.
-const (
-	// MaxScheduleNameBytes holds for the names of groups and coordinators too.
-	MaxScheduleNameBytes = 128
-	MaxSpecBytes         = 256
-	MaxZoneBytes         = 64
-	MaxDescriptionBytes  = 1 << 10
-	MaxInstances         = 1000
-	MaxCatchUp           = 1000 // ticks of a schedule that are caught up or backfilled at a time
-	MaxQueuedTicks       = 100  // of a schedule that wait with overlap queue
-
-	mostDues = 1024 // in one Fire
-)
-
-// DefaultSchedules is max_schedules while it is unset.
-const DefaultSchedules = 100_000
-
 // paramComputedFrom marks a refusal after which the leader computes again.
 const paramComputedFrom = "computed_from"
-
-// ScheduleNameChars may stand in the names of schedules, groups and coordinators.
-const ScheduleNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-./"
 
 // checkScheduleName holds for schedules, groups and coordinators.
 func checkScheduleName(field, s string, least int) *logv1.Refusal {

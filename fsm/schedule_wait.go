@@ -73,7 +73,7 @@ func (s *scheduleStep) roomToWait(t tick) *logv1.Refusal {
 		return firstOf(s.m.roomFor(owner, int(size)), s.m.checkReserves(owner, &holding{heldOtherBytes: size}))
 	}
 	if t.cause == logv1.FireCause_FIRE_CAUSE_CATCH_UP {
-		size = max(size, s.m.settings.GetMaxStateBytes()/8)
+		size = max(size, s.m.settings.GetMaxStateBytes()/catchUpDivisor)
 	}
 	return s.m.roomFor(owner, int(size))
 }
@@ -100,10 +100,6 @@ func firstOfLine(schedule uint64, line int) waitingTick {
 	}
 	return waitingTick{schedule: schedule, cause: logv1.FireCause_FIRE_CAUSE_TICK}
 }
-
-// mostPumped is how many waiting ticks a batch starts or drops; the rest comes in the next. A batch makes fewer: its 256 KiB hold at most 29,000
-// times for catching up or backfilling, and what waits of a schedule is bounded besides. It belongs to Rules.
-const mostPumped = 65_536
 
 // markPump lets the next pump look at a schedule: an instance of it ended, or ticks of it wait, or it was changed.
 func (m *machine) markPump(live *scheduleLive) {

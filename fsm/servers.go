@@ -14,14 +14,6 @@ import (
 // Several rules make a job wait because some worker could run it. The session of a dead worker lasts
 // for three leases, so these rules count only the workers that are responsive.
 
-// These numbers belong to Rules.
-const (
-	// graceMs is how late a worker's heartbeat or claim can be before it counts as unresponsive.
-	graceMs = 2_000
-	// maxServerLooks bounds a search among the workers that serve the same queue, user and scope.
-	maxServerLooks = 256
-)
-
 // server is a live worker that does not drain, under one queue of its lanes.
 type server struct {
 	coverKey

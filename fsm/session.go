@@ -92,7 +92,7 @@ func (m *machine) indexSession(live *sessionLive) {
 	if n := len(live.leases); n > 0 {
 		longest = max(longest, live.leases[n-1])
 	}
-	end := later(live.pulse.heard, 3*longest)
+	end := later(live.pulse.heard, leasesInSession*longest)
 	if end == live.end {
 		return
 	}
@@ -280,9 +280,6 @@ func (m *machine) close(s *session, replaced bool) {
 	}
 	m.event(Event{Kind: kind, Session: SessionID(s.id), Worker: s.name, User: s.user})
 }
-
-// mostEnded is how many ended sessions are remembered; beyond it the lowest number is forgotten and answers session_ended.
-const mostEnded = 10_000
 
 func (m *machine) bury(s *session) {
 	m.ended.Set(s.id, s)

@@ -6,23 +6,18 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// These defaults belong to Rules.
-const (
-	defaultLeaseMs      = 60_000
-	defaultMaxBackoffMs = 600_000
-)
-
 func defaultSettings() *logv1.Settings {
 	return &logv1.Settings{
 		DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 		Limits: &logv1.Limits{
-			LeaseMs: proto.Int64(defaultLeaseMs), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
-			BackoffFactorPercent: proto.Int32(200), BackoffMostMs: proto.Int64(defaultMaxBackoffMs), OnTimeout: logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum(),
-			MaxRunMs: proto.Int64(0), ExclusionWindowMs: proto.Int64(60_000),
+			LeaseMs: proto.Int64(defaultLeaseMs), HeartbeatMs: proto.Int64(defaultHeartbeatMs),
+			MaxAttempts: proto.Int32(defaultMaxAttempts), BackoffFirstMs: proto.Int64(defaultFirstBackoffMs),
+			BackoffFactorPercent: proto.Int32(defaultBackoffFactorPercent), BackoffMostMs: proto.Int64(defaultMaxBackoffMs),
+			OnTimeout: logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum(), MaxRunMs: proto.Int64(0), ExclusionWindowMs: proto.Int64(defaultExclusionWindowMs),
 		},
-		RetentionMs: proto.Int64(24 * 60 * 60 * 1000), RetentionJobs: proto.Int64(100_000), MaxRunningPerUser: proto.Int64(0),
-		MaxStateBytes: proto.Int64(1 << 30), MaxJobs: proto.Int64(2_000_000), MaxSessions: proto.Int64(100_000), MaxQueues: proto.Int64(10_000),
-		MaxUsers: proto.Int64(1_000_000), MaxIdempotencyKeys: proto.Int64(1_000_000),
+		RetentionMs: proto.Int64(defaultRetentionMs), RetentionJobs: proto.Int64(defaultRetentionJobs), MaxRunningPerUser: proto.Int64(0),
+		MaxStateBytes: proto.Int64(defaultMaxStateBytes), MaxJobs: proto.Int64(defaultMaxJobs), MaxSessions: proto.Int64(defaultMaxSessions),
+		MaxQueues: proto.Int64(defaultMaxQueues), MaxUsers: proto.Int64(defaultMaxUsers), MaxIdempotencyKeys: proto.Int64(defaultMaxIdempotencyKeys),
 	}
 }
 
@@ -161,9 +156,6 @@ func (l limits) firstBackoff() int64 { return min(pick(l, backoffField), l.maxBa
 func (l limits) heartbeat() int64 {
 	return min(pick(l, heartbeatField), l.lease()/heartbeatsInLease)
 }
-
-// heartbeatsInLease is how many heartbeats a lease is at least long.
-const heartbeatsInLease = 3
 
 func (l limits) maxAttempts() int32 {
 	return capped(pick(l, attemptsField), l.queue.GetMaxAttemptsCeiling())

@@ -8,20 +8,6 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// A claim costs one step for each shape among the pending jobs, and callers choose the shapes. So
-// beyond the first two bounds new amounts of memory are rounded and new affinities ignored, and at shapeSlack times these
-// bounds a new shape is refused. Powers of two without needs are few, and are not counted. The
-// bounds belong to Rules.
-const (
-	exactUserShapes    = 32
-	exactClusterShapes = 256
-	shapeSlack         = 4
-	maxShapes          = shapeSlack * exactClusterShapes
-	// Since format version 9, an API key can have as many shapes as a user even if other keys have
-	// used up the cluster's. Together, such keys can take this many exact ones, and twice as many in all.
-	maxExactShapesOfAllKeys = 2 * maxShapes
-)
-
 const (
 	powerOfTwo = logv1.Rounding_ROUNDING_UNSPECIFIED
 	exact      = logv1.Rounding_ROUNDING_EXACT
@@ -36,7 +22,7 @@ func rounded(bytes uint64, how logv1.Rounding) uint64 {
 	case exact:
 		return bytes
 	case fourBits:
-		shift := max(bits.Len64(bytes)-4, 0)
+		shift := max(bits.Len64(bytes)-roundedBits, 0)
 		return (bytes + 1<<shift - 1) >> shift << shift
 	}
 	return scheduler.SizeOf(bytes).Bytes()
@@ -162,7 +148,7 @@ func (m *machine) roomForShape(who party, s shape, slack int64) *logv1.Refusal {
 		return nil
 	}
 	used := m.ledger.allShapes + planned.allShapes
-	if m.rules >= formatBounds && isKey(who.by) && used < min(slack, 2)*maxExactShapesOfAllKeys &&
+	if m.rules >= formatBounds && isKey(who.by) && used < min(slack, keyShapeSlack)*maxExactShapesOfAllKeys &&
 		m.heldByKey(who.plan, who.by)[heldShapes] < slack*exactUserShapes {
 		return nil
 	}

@@ -16,9 +16,6 @@ import (
 // without reading the others: it happens at each of the three or more transitions of every job, and a decoded list would be rebuilt at
 // each. The bytes are never changed; a new step makes a new slice.
 
-// mostSteps of a job are kept: the first, and the newest of the others. It belongs to Rules.
-const mostSteps = 64
-
 // leastStep is the fewest bytes of an encoded step: so many that a short list need not be counted.
 const leastStep = 6
 
@@ -162,9 +159,6 @@ func readSteps(b []byte, room [][]byte) (p stepParts, err error) {
 	}
 	return p, nil
 }
-
-// mostDecisions is how many claims have a record of why they got their job: the last ones. It belongs to Rules.
-const mostDecisions = 16_384
 
 // decide records why a claim gets its job. old is the job before it, j after it; turn is the user's last claim in the line before. The caller
 // completes the record.

@@ -7,11 +7,6 @@ import (
 // A suspended job is scheduled. It waits for its children without a timer, or for a signal until its
 // due time. What it waits for is state and not an event, so it does not matter which comes first.
 
-// MaxSignalTimeoutMs belongs to Rules.
-const MaxSignalTimeoutMs = 30 * 24 * 60 * 60 * 1000
-
-const signalLimitError = "the job cannot wait for a signal, because it has reached the limit of its checkpoints"
-
 // IsSuspended reports whether a job waits for its children or for a signal.
 func IsSuspended(j *logv1.Job) bool { return j.GetResume().GetSuspension() != nil }
 

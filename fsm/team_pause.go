@@ -12,10 +12,6 @@ import (
 // TeamPauseRules is the format version of allow_pause.
 const TeamPauseRules = formatBounds
 
-// maxPauseRecords is how many audit records of its pauses and resumes one such key keeps. Without
-// it, a team could push every operator action out of the audit trail.
-const maxPauseRecords = 100
-
 func checkAllowPause(k *logv1.ApiKey) *logv1.Refusal {
 	if k.GetAllowPause() && (k.GetPrefix() == "" || !slices.Contains(k.GetRoles(), logv1.Role_ROLE_CLIENT)) {
 		return invalid("allow_pause", "true", "a key with a prefix and the role client")

@@ -10,9 +10,6 @@ import (
 // Whether a job holds its unique key follows from the job alone; see holdsKey. A key is freed at the
 // one transition at which that stops being true, so no other job can free it, and no retry retakes it.
 
-// debounceFactor times debounce is the default of max_debounce. It belongs to Rules.
-const debounceFactor = 10
-
 type uniqueID struct{ user, queue, kind, key string }
 
 func uniqueOf(j *logv1.Job) uniqueID { return uniqueID{j.User, j.Queue, j.Kind, j.Limits.GetUnique()} }

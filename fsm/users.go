@@ -7,12 +7,6 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-const (
-	// maxUserSettings is how many users can have their own settings. It belongs to Rules.
-	maxUserSettings      = 100_000
-	userSettingsOverhead = 192
-)
-
 // setUser changes the settings of a user that are present. A user without any has no record.
 func (m *machine) setUser(c *logv1.SetUser, res *logv1.Result) {
 	name := c.GetName()

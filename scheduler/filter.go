@@ -16,12 +16,6 @@ type Filter struct {
 	Skips func(queue, user string, shape *Shape) func(JobID) bool
 }
 
-// These bounds decide picks, so they belong to the stored format.
-const (
-	maxLooksInGroup = 250
-	maxLooksInPart  = 1000
-)
-
 // filteredBest is the best job of a group that the filter lets through, and what finding it cost.
 type filteredBest struct {
 	best  *standing // nil: none

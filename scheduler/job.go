@@ -15,9 +15,6 @@ type Fence uint64
 // Place is a job's age in the lines: a lower place is older.
 type Place uint64
 
-// Any is the name of the line over all queues. It stands last in a chain.
-const Any = "*"
-
 // Mode is the order in which a line is served.
 type Mode uint8
 

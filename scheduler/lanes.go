@@ -22,9 +22,6 @@ type Warning struct {
 	Message string
 }
 
-// MaxNameBytes of the name of a queue.
-const MaxNameBytes = 64
-
 const (
 	maxSlots       = 1<<31 - 1
 	maxMemoryBytes = 1<<63 - 1

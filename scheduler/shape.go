@@ -10,9 +10,6 @@ import (
 	"strings"
 )
 
-// Memory names a worker's memory budget where resources are named, so no counted resource has it.
-const Memory = "memory"
-
 // Amount is a count of a resource, such as two GPUs.
 type Amount struct {
 	Name  string

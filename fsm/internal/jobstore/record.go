@@ -48,14 +48,11 @@ func (r *Record) Finished(visit func(*logv1.FinishRecord) bool) {
 	}
 }
 
-// JobOverhead is what a job costs beside its own bytes: the record and its entries in the indexes.
-const JobOverhead = 512
-
 func JobBytes(j *logv1.Job) int64 {
 	n := JobOverhead + len(j.Kind) + len(j.Queue) + len(j.User) + len(j.Payload) + len(j.Result) + len(j.Error) + len(j.Coordinator) +
 		len(j.Schedule) + len(j.By) + len(j.CancelledBy)
 	if p := j.Progress; p != nil {
-		n += 64 + len(p.GetMessage())
+		n += progressOverhead + len(p.GetMessage())
 	}
 	if r := j.Resume; r != nil {
 		n += resumeOverhead + len(r.Name) + len(r.Suspension.GetSignal()) + costOverhead*len(r.Costs)
@@ -63,22 +60,10 @@ func JobBytes(j *logv1.Job) int64 {
 	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits) + TraceBytes(j.Trace)
 }
 
-// What a job's part in resuming, and the cost of one attempt, count in the bytes of the state.
-const (
-	resumeOverhead = 64
-	costOverhead   = 16
-)
-
 // TraceBytes is what a job's trace context counts in the bytes of the state.
 func TraceBytes(t *logv1.TraceContext) int64 {
 	return int64(len(t.GetTraceparent()) + len(t.GetTracestate()))
 }
-
-// What the index entries of some options cost, in the bytes of the state.
-const (
-	edgeOverhead   = 32
-	uniqueOverhead = 128
-)
 
 // OptionBytes is the length of the text in a job's nested options, and the cost of indexing them.
 // Other numbers are part of JobOverhead.
@@ -107,7 +92,7 @@ var textOptions = func() (text []protoreflect.FieldDescriptor) {
 
 func LabelBytes(labels []*logv1.Label) (n int64) {
 	for _, l := range labels {
-		n += int64(32 + len(l.GetKey()) + len(l.GetValue()))
+		n += int64(labelOverhead + len(l.GetKey()) + len(l.GetValue()))
 	}
 	return n
 }
@@ -116,9 +101,6 @@ func LabelBytes(labels []*logv1.Label) (n int64) {
 func (r *Record) Size() int64 {
 	return JobBytes(r.Job) - int64(len(r.Job.Payload)) + int64(r.Payload) + int64(len(r.Steps)) + ErrorBytes(r.Errors.GetList())
 }
-
-// ErrorOverhead is what the error of one attempt costs beside its text.
-const ErrorOverhead = 64
 
 // ErrorBytes is what the errors of attempts count in the bytes of the state.
 func ErrorBytes(list []*logv1.AttemptError) (n int64) {
