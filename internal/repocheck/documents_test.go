@@ -97,7 +97,7 @@ func TestPages(t *testing.T) {
 		known += files[path]
 	}
 	// The Python worker's commands and the test clusters have no generated reference.
-	for _, path := range []string{"__main__.py", "_flags.py", "django/management/commands/fairlane_worker.py", "testing.py"} {
+	for _, path := range []string{"__main__.py", "_workers/_flags.py", "django/management/commands/fairlane_worker.py", "testing.py"} {
 		known += files["sdk/python/fairlane/"+path]
 	}
 	words := strings.FieldsFunc(known, func(r rune) bool { return r != '_' && r != '-' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })

@@ -11,6 +11,7 @@ from ._children import Child
 from ._client import Client, Job
 from ._codec import Codec
 from ._control import AttemptInfo, UpdatedJob
+from ._conversion._values import ValueChangedWarning
 from ._converters import register_converter
 from ._enqueue import NewJob
 from ._errors import (
@@ -71,7 +72,6 @@ from ._run import (
 from ._signalling import CheckpointInfo
 from ._store import DirectoryStore, Store
 from ._task import FunctionTask, Task, task
-from ._values import ValueChangedWarning
 from ._worker import Worker
 
 __version__ = "0.4.0"

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from . import _command, _flags
+from ._workers import _command, _flags
 
 
 def main() -> int:

@@ -14,17 +14,17 @@ from ._batch import AsyncBatch, OpeningBatch, completion_job
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall, task_and_args
 from ._client import TIMEOUT, event_filters, seconds
 from ._codec import Codec
-from ._config import settings
 from ._control import AttemptInfo, UpdatedJob, update_message
 from ._enqueue import EnqueueOptions, NewJob, enqueuing
 from ._errors import FairlaneError
 from ._filters import JobFilter, bulk_filter_message, filter_message
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._links import raise_cause
-from ._loops import LoopCores
 from ._members import send_job, send_jobs
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
+from ._network._config import settings
+from ._network._loops import LoopCores
 from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached, fresh_field
 from ._options import job_id
 from ._options_gen import Duration, QueueSettings, ScheduleOptions

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._abandoned import leave_to_attempt
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall
-from ._core import logger
 from ._enqueue import EnqueueOptions, NewJob, with_options
 from ._errors import FairlaneError, InvalidArgument
-from ._http import run
 from ._links import raise_cause
 from ._members import ExistingBatch
+from ._network._core import logger
+from ._network._http import run
 from ._options import job_reference
 from ._run import Run, current_run
 

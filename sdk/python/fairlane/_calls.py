@@ -10,8 +10,8 @@ from ._errors import InvalidArgument
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from ._conversion._signature import Payload
     from ._options_gen import ScheduleOptions
-    from ._signature import Payload
     from ._task import Task
 
 R = TypeVar("R")

@@ -7,16 +7,16 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from ._calls import task_and_args
-from ._checkpoints import PAGE, QUOTA_REASONS, check_name
-from ._core import Message
 from ._enqueue import NewJob, enqueuing
 from ._errors import ChildFailed, InvalidArgument, ResultsMissing, permanent
 from ._links import Added, not_all
 from ._messages import JobInfo, enum_word
 from ._middleware import Middleware
+from ._network._core import Message
 from ._options_gen import JOB
 from ._results import JobResult
-from ._resume import Resume, used_twice
+from ._resumption._checkpoints import PAGE, QUOTA_REASONS, check_name
+from ._resumption._resume import Resume, used_twice
 
 if TYPE_CHECKING:
     from ._task import Task

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from ._batch import Batch, completion_job
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall, task_and_args
 from ._codec import Codec
-from ._config import settings
 from ._control import AttemptInfo, UpdatedJob, update_message
-from ._core import Core, forget
 from ._enqueue import EnqueueOptions, NewJob, enqueuing
 from ._errors import FairlaneError
 from ._filters import JobFilter, bulk_filter_message, filter_message, warn_of_none
-from ._http import BlockingIO, run
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._links import raise_cause
 from ._members import send_job, send_jobs
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
+from ._network._config import settings
+from ._network._core import Core, forget
+from ._network._http import BlockingIO, run
 from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached, fresh_field
 from ._options import duration, job_id
 from ._options_gen import Duration, QueueSettings, ScheduleOptions

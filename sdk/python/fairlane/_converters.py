@@ -9,8 +9,8 @@ import json
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
+from ._conversion._native import native
 from ._errors import InvalidArgument
-from ._native import native
 
 T = TypeVar("T")
 

@@ -7,7 +7,6 @@ import dis
 import gc
 import inspect
 import io
-import os
 import pickle
 import sys
 import traceback
@@ -15,9 +14,9 @@ from types import FrameType, TracebackType
 from typing import Any
 
 from ._errors import Suspended
+from ._frames import is_internal
 from ._run import Discard, GiveBack, RetryAfter, Snooze
 
-_HERE = os.path.dirname(__file__)
 _RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 _MAX_PICKLED = 1 << 20  # bytes of an exception that a handler process sends to the worker
 
@@ -31,7 +30,7 @@ def failure(error: BaseException) -> BaseException:
     if isinstance(error, (Discard, GiveBack, RetryAfter, Snooze, Suspended, Failure)):
         return error
     trace: TracebackType | None = error.__traceback__
-    while trace and os.path.dirname(trace.tb_frame.f_code.co_filename) == _HERE:
+    while trace and is_internal(trace.tb_frame):
         trace = trace.tb_next  # our own frames say nothing
     first = "".join(traceback.format_exception_only(type(error), error)).strip()
     stack = "".join(traceback.format_exception(type(error), error, trace))

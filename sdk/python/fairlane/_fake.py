@@ -15,16 +15,13 @@ from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from ._aio import AsyncClient
-from ._checkpoints import LIST, SIGNAL_JOB
 from ._client import Client
 from ._codec import Codec
-from ._config import Config
-from ._core import Message, dump, from_bytes
+from ._conversion._payloads import MAX_PAYLOAD
 from ._errors import FairlaneError, InvalidArgument, NoAnswer
-from ._execute import Outcome
-from ._fake_calls import Attempt, call_handler
-from ._fake_clock import Clock
-from ._fake_control import (
+from ._fakes._fake_calls import Attempt, call_handler
+from ._fakes._fake_clock import Clock
+from ._fakes._fake_control import (
     FINAL,
     begin_attempt,
     can_start,
@@ -37,24 +34,27 @@ from ._fake_control import (
     set_start,
     update,
 )
-from ._fake_dependencies import FakeDependencies
-from ._fake_flow import FakeLimits
-from ._fake_limits import check_job
-from ._fake_resume import FakeResume
-from ._fake_unique import FakeUniqueKeys, Undo, job_fields
-from ._fake_unsupported import REMEDY, Differences, unsupported
-from ._http import clock, run
+from ._fakes._fake_dependencies import FakeDependencies
+from ._fakes._fake_flow import FakeLimits
+from ._fakes._fake_limits import check_job
+from ._fakes._fake_resume import FakeResume
+from ._fakes._fake_unique import FakeUniqueKeys, Undo, job_fields
+from ._fakes._fake_unsupported import REMEDY, Differences, unsupported
 from ._messages import JobInfo, read
 from ._middleware import Middleware
+from ._network._config import Config
+from ._network._core import Message, dump, from_bytes
+from ._network._http import clock, run
 from ._operations import REPAIRS, Operations
 from ._options import duration
 from ._options_gen import Duration
-from ._outcome import outcome, too_large
-from ._payloads import MAX_PAYLOAD
 from ._results import LIST_PREREQUISITES, decode_page, page_request
+from ._resumption._checkpoints import LIST, SIGNAL_JOB
 from ._run import Discard, GiveBack, Run, TimedOut
 from ._store import Store
 from ._task import Task, without_relations
+from ._workers._execute import Outcome
+from ._workers._outcome import outcome, too_large
 
 _MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
 _NOT_ALL = {"error": {"reason": "NOT_ALL", "code": "FL1402", "message": "another job of this all-or-nothing request was rejected"}}

@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
+from ._conversion._native import native
 from ._errors import InvalidArgument
-from ._native import native
 from ._once import warn_once
 from ._options import encode_value, job_id, job_reference, unknown_option
 from ._options_gen import JobRef, Option

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypedDict
 
-from ._core import Call, Core, Message
 from ._errors import FairlaneError, InvalidArgument
-from ._http import clock
 from ._messages import _json, read
+from ._network._core import Call, Core, Message
+from ._network._http import clock
 from ._options import decode, encode, encode_value, moment
 from ._options_gen import Duration, Option
 

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeVar, cast
 
-from ._core import Message
 from ._errors import FairlaneError, body_error
+from ._network._core import Message
 
 T = TypeVar("T")
 

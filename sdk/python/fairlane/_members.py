@@ -9,11 +9,11 @@ from collections import defaultdict, deque
 from collections.abc import AsyncGenerator, Sequence
 from typing import Any, NamedTuple
 
-from ._core import Message
 from ._enqueue import NewJob
 from ._errors import BatchClosed, FairlaneError
 from ._links import Added, Outcome, not_all
 from ._messages import JobInfo, read
+from ._network._core import Message
 from ._operations import Operations
 from ._results import LIST_PREREQUISITES
 

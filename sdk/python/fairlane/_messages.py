@@ -9,10 +9,10 @@ from dataclasses import dataclass, field, fields
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._encoding import to_text
+from ._conversion._encoding import to_text
+from ._conversion._values import read_result
 from ._options import decode, moment
 from ._options_gen import JOB, QUEUE, Options, QueueSettings
-from ._values import read_result
 
 if TYPE_CHECKING:
     _Options = Options

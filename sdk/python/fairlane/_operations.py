@@ -10,24 +10,24 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, TypeVar
 
-from ._annotations import NoneType, form
 from ._calls import TaskCall
-from ._config import Config
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
-from ._core import Call, Core, Follower, Message, from_bytes, logger
+from ._conversion._annotations import NoneType, form
+from ._conversion._payloads import Payloads
+from ._conversion._values import read_result
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, is_unknown_field, job_error
 from ._filters import warn_of_none
 from ._gaps import Gaps
-from ._http import BlockingIO, LoopIO, clock, run
 from ._limits import LimitCalls
 from ._links import CALLBACK, Added, Outcome, added, flatten, name_field, raise_cause, read_outcomes
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
+from ._network._config import Config
+from ._network._core import Call, Core, Follower, Message, from_bytes, logger
+from ._network._http import BlockingIO, LoopIO, clock, run
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
-from ._payloads import Payloads
 from ._requests import check_atomic, check_count, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
-from ._values import read_result
 
 T = TypeVar("T")
 V = TypeVar("V")

@@ -8,8 +8,8 @@ from collections.abc import Collection, Mapping, Sequence, Set
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from ._conversion._native import native
 from ._errors import InvalidArgument
-from ._native import native
 from ._options_gen import ALIASES, JOB, OLD_NAMES, Option
 
 _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}

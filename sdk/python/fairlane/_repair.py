@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ._core import Message, logger
 from ._errors import FairlaneError, body_error
 from ._links import Added, added
 from ._messages import JobInfo, _json, read
+from ._network._core import Message, logger
 
 if TYPE_CHECKING:
     from ._operations import Operations

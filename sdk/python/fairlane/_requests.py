@@ -6,10 +6,10 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from ._core import Message, dump, logger
+from ._conversion._payloads import MAX_PAYLOAD
 from ._errors import FairlaneError, InvalidArgument, is_proxy_limit
 from ._links import CALLBACK, flatten
-from ._payloads import MAX_PAYLOAD
+from ._network._core import Message, dump, logger
 
 T = TypeVar("T")
 

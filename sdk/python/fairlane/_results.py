@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._core import Message, from_bytes
+from ._conversion._payloads import Payloads
+from ._conversion._values import read_result
 from ._errors import FairlaneError, InvalidArgument, ResultsMissing, job_error
 from ._messages import JobInfo, read
-from ._payloads import Payloads
-from ._values import read_result
+from ._network._core import Message, from_bytes
 
 if TYPE_CHECKING:
     from ._task import Task

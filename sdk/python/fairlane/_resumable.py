@@ -7,13 +7,13 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from . import _steps
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall
-from ._checkpoints import check_name
 from ._children import Child, Family, NamedJobs, listed_children, named_jobs
 from ._options_gen import Duration, OptionArguments
 from ._results import JobResult
-from ._resume import Resume
+from ._resumption import _steps
+from ._resumption._checkpoints import check_name
+from ._resumption._resume import Resume
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

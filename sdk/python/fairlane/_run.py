@@ -20,9 +20,9 @@ from ._results import Cursor, Results
 from ._resumable import Resumable
 
 if TYPE_CHECKING:
-    from ._checkpoints import Checkpoints
-    from ._executors import ExecutorWork
+    from ._resumption._checkpoints import Checkpoints
     from ._task import Task
+    from ._workers._executors import ExecutorWork
 
 T = TypeVar("T")
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from ._checkpoints import LIST, PAGE, SIGNAL_JOB, check_name
 from ._control import explaining_old_nodes
-from ._core import Message, from_bytes
+from ._conversion._payloads import Payloads
 from ._messages import _json, _value, read
+from ._network._core import Message, from_bytes
 from ._options import moment
-from ._payloads import Payloads
-from ._steps import encode
+from ._resumption._checkpoints import LIST, PAGE, SIGNAL_JOB, check_name
+from ._resumption._steps import encode
 
 if TYPE_CHECKING:
     from ._operations import Operations

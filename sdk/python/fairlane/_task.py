@@ -10,18 +10,18 @@ from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskBase, TaskCall
+from ._conversion._hints import function_of, resolve
+from ._conversion._parameters import parameters_of
+from ._conversion._run_parameter import is_async
+from ._conversion._signature import Arguments, Payload, Signature, untyped_payload
+from ._conversion._values import Chosen, ValueChangedWarning, caller_level, read_result, write_result
 from ._errors import InvalidArgument
-from ._hints import function_of, resolve
+from ._fakes._recording import RecordingRun
 from ._once import Once
 from ._options import RELATIONS, current_names, encode, without_none
 from ._options_gen import JOB, SCHEDULE, OptionArguments, Options, ScheduleOptions
-from ._parameters import parameters_of
 from ._pickling import loader, running_module
-from ._recording import RecordingRun
 from ._run import Run
-from ._run_parameter import is_async
-from ._signature import Arguments, Payload, Signature, untyped_payload
-from ._values import Chosen, ValueChangedWarning, caller_level, read_result, write_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

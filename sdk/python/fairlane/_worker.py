@@ -13,26 +13,26 @@ from datetime import timedelta
 from types import TracebackType
 from typing import Any
 
-from . import _fixups
-from ._child import Setup
 from ._client import Client, seconds
-from ._core import Core, logger
 from ._errors import FairlaneError, InvalidArgument
 from ._filters import warn_of_none
 from ._health import Health
-from ._http import BlockingIO, clock, run
-from ._lifespan import Lifespan
 from ._middleware import Middleware, checked_middleware
+from ._network._core import Core, logger
+from ._network._http import BlockingIO, clock, run
 from ._options_gen import Duration
-from ._processes import GOODBYE, PROCESS, Pool, pickled
-from ._reachability import Reachability
-from ._register import capacity, register
 from ._run import WorkerEvent
-from ._runner import Runner
-from ._schedules import Schedules
-from ._session import Session
-from ._signals import Shutdown
 from ._task import Task
+from ._workers import _fixups
+from ._workers._child import Setup
+from ._workers._lifespan import Lifespan
+from ._workers._processes import GOODBYE, PROCESS, Pool, pickled
+from ._workers._reachability import Reachability
+from ._workers._register import capacity, register
+from ._workers._runner import Runner
+from ._workers._schedules import Schedules
+from ._workers._session import Session
+from ._workers._signals import Shutdown
 
 KINDS = 1000  # that a worker can name
 

@@ -10,10 +10,10 @@ import sentry_sdk
 from sentry_sdk.scope import add_global_event_processor
 from sentry_sdk.utils import event_from_exception
 
-from ._core import logger
 from ._middleware import Middleware
-from ._outcome import CAPTURED
+from ._network._core import logger
 from ._run import Run
+from ._workers._outcome import CAPTURED
 
 __all__ = ["Sentry"]
 

@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from ._checkpoints import CURSOR, STEP
-from ._core import Message, from_bytes
+from ._conversion._values import read_result, write_result
 from ._errors import SignalTimeout
 from ._fake import FakeAsyncClient, FakeClient
+from ._fakes._recording import RecordingRun
 from ._messages import JobInfo, Prerequisites, Suspension, read
-from ._recording import RecordingRun
-from ._values import read_result, write_result
+from ._network._core import Message, from_bytes
+from ._resumption._checkpoints import CURSOR, STEP
 
 __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 

@@ -1,6 +1,7 @@
 """Every edit that the tests of an earlier release need in order to pass against today's package, with its reason.
 
-Each replaces some text, so the rest of that test still runs. No example needs an edit.
+Each replaces some text, so the rest of that test still runs. No example needs an edit. In addition, releases.py updates
+the dotted names of private modules that have moved into a subpackage.
 """
 
 from __future__ import annotations
@@ -163,7 +164,6 @@ _246FB86 = [
         "(retry.get().origin, retry.get().after), (doomed.id, (a.id, bad.id))",
         "corrected: a retry takes the original's place, so it keeps its prerequisites",
     ),
-    *_private("test_package.py", {'in ("django", "opentelemetry"):': 'in ("django", "opentelemetry", "sentry", "_flask"):'}),
 ]
 
 DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86}

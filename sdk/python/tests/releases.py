@@ -9,6 +9,7 @@ Use an interpreter that has the optional packages, as ``./ci releases`` does. re
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -27,6 +28,15 @@ def exists(release: str) -> bool:
     return not subprocess.call(["git", "cat-file", "-e", release], cwd=ROOT, stderr=subprocess.DEVNULL)
 
 
+def _follow_moves(tests: Path) -> None:
+    """Update the names of the private modules that are now in subpackages."""
+    packages = {path.stem: path.parent.name for path in SDK.glob("fairlane/_*/_[!_]*.py")}
+    moved = re.compile(rf"\bfairlane\.({'|'.join(packages)})\b")
+    for path in tests.rglob("*.py"):
+        if not path.is_symlink():
+            path.write_text(moved.sub(lambda match: f"fairlane.{packages[match[1]]}.{match[1]}", path.read_text()))
+
+
 def check_out(release: str, directory: Path) -> Path:
     """Write a release's SDK folder with today's package in it, and return that folder."""
     archive = subprocess.check_output(["git", "archive", release, "sdk/python", "README.md", "docs"], cwd=ROOT)
@@ -38,6 +48,7 @@ def check_out(release: str, directory: Path) -> Path:
         shutil.copytree(SDK / name, sdk / name, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("pyproject.toml", "LICENSE"):
         shutil.copy(SDK / name, sdk)
+    (sdk / "tests/test_releases.py").unlink(missing_ok=True)  # today's test runs the releases before this one
     (sdk / "tests/cluster.py").unlink()
     (sdk / "tests/cluster.py").symlink_to(SDK / "tests/cluster.py")  # it reserves its ports, so other tests can run concurrently
     for difference in DIFFERENCES[release]:
@@ -45,6 +56,7 @@ def check_out(release: str, directory: Path) -> Path:
         text = path.read_text()
         assert difference.old in text, f"{release} has no {difference.old!r} in {difference.file}"
         path.write_text(text.replace(difference.old, difference.new))
+    _follow_moves(sdk / "tests")
     return sdk
 
 

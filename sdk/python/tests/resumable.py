@@ -29,7 +29,7 @@ from fairlane import (
     Worker,
     task,
 )
-from fairlane._http import run as without_loop
+from fairlane._network._http import run as without_loop
 
 HOUR = 3600
 NOON = datetime(2027, 1, 1, 12, tzinfo=timezone.utc)

@@ -19,7 +19,8 @@ from unittest import mock
 from hosting import PATIENCE, HostingTest, first_output, is_running, until
 from optional import needs
 
-from fairlane import ClaimLost, Discard, FairlaneError, JobTimedOut, Middleware, RetryAfter, Run, TimedOut, _interrupt, task, testing
+from fairlane import ClaimLost, Discard, FairlaneError, JobTimedOut, Middleware, RetryAfter, Run, TimedOut, task, testing
+from fairlane._workers import _interrupt
 
 FOREVER = 3600  # seconds
 POOL = ThreadPoolExecutor(2)

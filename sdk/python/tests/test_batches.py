@@ -110,7 +110,7 @@ class Cases:
     def setUp(self):
         self.stack = ExitStack()
         self.addCleanup(self.stack.close)
-        self.stack.enter_context(mock.patch("fairlane._core.logger.disabled", True))
+        self.stack.enter_context(mock.patch("fairlane._network._core.logger.disabled", True))
         self.stack.enter_context(mock.patch("fairlane._results.PAGE", 2))
         self.queue = self._testMethodName[:64]
         self.options = {"middleware": [IntoQueue(self.queue)]}

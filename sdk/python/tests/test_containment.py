@@ -19,7 +19,7 @@ from hosting import PATIENCE, HostingTest, until
 from optional import needs
 
 from fairlane import Discard, Health, JobTimedOut, Middleware, Task, task
-from fairlane._http import run
+from fairlane._network._http import run
 
 FORKING = """
 import sys

@@ -64,7 +64,11 @@ class ControlTest(unittest.TestCase):
 
     def test_single_jobs(self):
         for cls in (Client, AsyncClient, FakeClient, FakeAsyncClient):
-            with self.subTest(cls.__name__), tempfile.TemporaryDirectory() as folder, mock.patch("fairlane._core.logger.disabled", True):
+            with (
+                self.subTest(cls.__name__),
+                tempfile.TemporaryDirectory() as folder,
+                mock.patch("fairlane._network._core.logger.disabled", True),
+            ):
                 queue, options = f"control_{cls.__name__}", {"codec": Reversing(), "store": DirectoryStore(folder)}
                 real = cls in (Client, AsyncClient)
                 if real:
@@ -100,7 +104,7 @@ class ControlTest(unittest.TestCase):
 
     def test_searches_counts_and_bulk_changes(self):
         for cls in (Client, AsyncClient):
-            with self.subTest(cls.__name__), mock.patch("fairlane._core.logger.disabled", True):
+            with self.subTest(cls.__name__), mock.patch("fairlane._network._core.logger.disabled", True):
                 asyncio.run(self.bulk_changes(cls(*shared().endpoints), f"control_bulk_{cls.__name__}"))
 
     async def bulk_changes(self, operator, queue):
@@ -136,7 +140,7 @@ class ControlTest(unittest.TestCase):
             fl.cancel_jobs(queue=queue)
 
     def test_the_fake_waits_for_a_backoff_above_the_default_maximum_and_cannot_add_a_limit(self):
-        with mock.patch("fairlane._core.logger.disabled", True):
+        with mock.patch("fairlane._network._core.logger.disabled", True):
             first, second = FakeClient(tasks=[measure], eager=True).enqueue(measure, "bad", max_attempts=2, backoff=HOUR).attempts()
         self.assertGreaterEqual((second.started - first.ended).total_seconds(), 3600)
         self.assertRaises(NotImplementedError, FakeClient().enqueue(measure, "").update, add_limit="api")

@@ -16,8 +16,8 @@ from busy import busy_async, busy_def, journal, note
 from hosting import until
 from test_reporting import ProxiedTest
 
-from fairlane import _interrupt
-from fairlane._http import run
+from fairlane._network._http import run
+from fairlane._workers import _interrupt
 
 SLOTS = 8
 FOREVER = 3600  # seconds

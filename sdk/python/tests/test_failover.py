@@ -16,13 +16,13 @@ from cluster import Cluster, shared
 from proxies import Proxy, until
 
 from fairlane import Client, Task
-from fairlane._address import parse
-from fairlane._core import Call, Core
-from fairlane._dial import Dialer
 from fairlane._errors import Broken
-from fairlane._failover import Attempt
-from fairlane._http import BlockingIO, LoopIO, clock, run
-from fairlane._proxy import route
+from fairlane._network._address import parse
+from fairlane._network._core import Call, Core
+from fairlane._network._dial import Dialer
+from fairlane._network._failover import Attempt
+from fairlane._network._http import BlockingIO, LoopIO, clock, run
+from fairlane._network._proxy import route
 
 HOUR = 3600.0  # for every timeout that could explain a retry
 TIMEOUT = 60
@@ -64,7 +64,7 @@ async def on_loop(config, operation):
 
 
 class FailoverTest(unittest.TestCase):
-    @mock.patch("fairlane._core.SILENCE", HOUR)
+    @mock.patch("fairlane._network._core.SILENCE", HOUR)
     def test_frozen_leader(self):
         cluster = Cluster()
         self.addCleanup(cluster.close)
@@ -87,7 +87,7 @@ class FailoverTest(unittest.TestCase):
         self.assertEqual(run(on_thread(configs[0], read)), "1", "a client that starts after the election")
         until(lambda: watches() <= before, "the closed clients have no thread")
 
-    @mock.patch("fairlane._http.SLOW", HOUR)
+    @mock.patch("fairlane._network._http.SLOW", HOUR)
     def test_fast_calls_start_no_thread(self):
         before = watches()
         with Client(shared().endpoints[0] + ",localhost:1") as client:
@@ -104,7 +104,7 @@ class FailoverTest(unittest.TestCase):
             nodes.failover._fail_over(nodes, 1, None)
             self.assertEqual([attempt.abandoned for attempt in attempts], [True, False, False])
 
-    @mock.patch("fairlane._failover.random.uniform", lambda low, high: high)
+    @mock.patch("fairlane._network._failover.random.uniform", lambda low, high: high)
     def test_backoff_outlasts_the_watch(self):
         with Client("localhost:1,localhost:2") as client:
             nodes, pauses = client._live.core.nodes, []
@@ -121,7 +121,7 @@ class FailoverTest(unittest.TestCase):
                     until(lambda: not failover._running.locked(), "the watch has ended")
             self.assertEqual(pauses, [1, 2, 4])
 
-    @mock.patch("fairlane._failover.LIMIT", TIMEOUT)
+    @mock.patch("fairlane._network._failover.LIMIT", TIMEOUT)
     def test_close_waits_for_the_thread(self):
         before = watches()
         with Client("localhost:1,localhost:2") as client:

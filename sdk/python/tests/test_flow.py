@@ -9,7 +9,7 @@ from unittest import mock
 from cluster import shared
 
 from fairlane import Client, FairlaneError, GiveBack, InvalidArgument, JobFailed, NewJob, NoAnswer, RateLimited, Run, Worker, task
-from fairlane._core import Core
+from fairlane._network._core import Core
 from fairlane.testing import FakeAsyncClient, FakeClient, FakeRun
 
 

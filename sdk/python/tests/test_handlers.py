@@ -13,9 +13,9 @@ from datetime import timedelta
 from typing import Any
 
 from fairlane import Discard, RetryAfter, Snooze
-from fairlane._child import PipeSink, portable
-from fairlane._loop import HandlerLoop
-from fairlane._outcome import outcome
+from fairlane._workers._child import PipeSink, portable
+from fairlane._workers._loop import HandlerLoop
+from fairlane._workers._outcome import outcome
 
 
 class Query:

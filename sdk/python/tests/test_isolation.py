@@ -17,8 +17,8 @@ from unittest import mock
 from cluster import Cluster
 
 from fairlane import AsyncClient, Client, FairlaneError, InvalidArgument, JobTimedOut, NewJob, QuotaExceeded, Run, Worker, task
-from fairlane._core import Core
-from fairlane._http import run
+from fairlane._network._core import Core
+from fairlane._network._http import run
 from fairlane.testing import FakeClient
 
 GIB = 1 << 30

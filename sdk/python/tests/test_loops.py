@@ -33,7 +33,7 @@ class LoopsTest(unittest.TestCase):
         proxy = Proxy(self, self.node)
         client = AsyncClient(proxy.endpoint)
         # With a small window, loops also have to wake each other.
-        with mock.patch("fairlane._book.WINDOW", 4), ThreadPoolExecutor(8) as pool:
+        with mock.patch("fairlane._network._book.WINDOW", 4), ThreadPoolExecutor(8) as pool:
             jobs = list(pool.map(lambda _: asyncio.run(client.enqueue(text, "x", queue=self.queue)), range(100)))
         asyncio.run(client.close())
         self.assertEqual(len({job.id for job in jobs}), 100)
@@ -115,7 +115,7 @@ assert client._cores._process.nodes.book.session == session
             self.assertTrue(task.cancelled())
             await finish(client)
 
-        with mock.patch("fairlane._loops.GOODBYE", 60):
+        with mock.patch("fairlane._network._loops.GOODBYE", 60):
             asyncio.run(main())
         self.assertEqual(self.state(job), "cancelled")
         asyncio.run(client.close())

@@ -11,8 +11,9 @@ from unittest import mock
 
 from hosting import PATIENCE, HostingTest, endpoint, first_output, until
 
-from fairlane import Client, InvalidArgument, Middleware, Run, _output, task
-from fairlane._output import Output, Sender
+from fairlane import Client, InvalidArgument, Middleware, Run, task
+from fairlane._workers import _output
+from fairlane._workers._output import Output, Sender
 from fairlane.testing import FakeClient, FakeRun
 
 

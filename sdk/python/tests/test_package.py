@@ -137,8 +137,9 @@ if __name__ == "__main__":
     def test_imports_have_no_cycle(self) -> None:
         """Imports that run are at the top of a module, form no cycle, and never reach the test helpers."""
         graph: dict[str, set[str]] = {}
-        for path in (ROOT / "fairlane").glob("*.py"):
+        for path in [*(ROOT / "fairlane").glob("*.py"), *(ROOT / "fairlane").glob("_*/_[!_]*.py")]:
             tree = ast.parse(path.read_text())
+            self.assertNotIn(path.stem, graph, "modules are identified by their file names")
             graph[path.stem] = set()
             for statement in tree.body:
                 if isinstance(statement, ast.If) and ast.unparse(statement.test) == "TYPE_CHECKING":
@@ -148,7 +149,8 @@ if __name__ == "__main__":
                         if node is not statement and (node.module or "").split(".")[0] in ("django", "opentelemetry", "sentry", "_flask"):
                             continue  # an integration needs an optional package, so it is imported on demand
                         self.assertIs(node, statement, f"{path.name}:{node.lineno} hides an import")
-                        graph[path.stem] |= {node.module} if node.module else {name.name for name in node.names}
+                        is_package = not node.module or (ROOT / "fairlane" / node.module).is_dir()
+                        graph[path.stem] |= {name.name for name in node.names} if is_package else {node.module.split(".")[-1]}
         graphlib.TopologicalSorter(graph).prepare()
         self.assertEqual([name for name, imported in graph.items() if imported & {"testing", "_fake"}], ["testing"])
 

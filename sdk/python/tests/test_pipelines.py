@@ -34,7 +34,7 @@ from fairlane import (
     Worker,
     task,
 )
-from fairlane._core import Core
+from fairlane._network._core import Core
 from fairlane.testing import FakeAsyncClient, FakeClient
 
 HOUR = timedelta(hours=1)
@@ -104,7 +104,7 @@ class Cases:
     def setUp(self):
         self.stack = ExitStack()
         self.addCleanup(self.stack.close)
-        self.stack.enter_context(mock.patch("fairlane._core.logger.disabled", True))
+        self.stack.enter_context(mock.patch("fairlane._network._core.logger.disabled", True))
         self.key = self._testMethodName[5:69]
         self.options = {"middleware": [IntoQueue(self.key)]}
         broken.clear()
@@ -379,7 +379,7 @@ class FakeTest(Cases, unittest.TestCase):
         first.cancel()
         for call in (first.repair, first.plan_repair, lambda: self.fl.repair_jobs(kind="step")):
             self.assertRaisesRegex(NotImplementedError, "repairs; use a test cluster", call)
-        with mock.patch("fairlane._core.logger.disabled", False), self.assertLogs("fairlane") as logs:
+        with mock.patch("fairlane._network._core.logger.disabled", False), self.assertLogs("fairlane") as logs:
             self.assertEqual(first.retry().wait(), "a")
         self.assertIn("use a test cluster", logs.output[0])
 

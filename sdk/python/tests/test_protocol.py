@@ -7,9 +7,9 @@ import json
 import unittest
 from typing import Any
 
-from fairlane._address import parse_list
-from fairlane._book import WINDOW, Book
 from fairlane._errors import FairlaneError, refusal
+from fairlane._network._address import parse_list
+from fairlane._network._book import WINDOW, Book
 from fairlane._operations import Operations
 
 

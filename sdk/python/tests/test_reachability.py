@@ -3,13 +3,13 @@
 import unittest
 from unittest import mock
 
-from fairlane._reachability import HEARTBEAT_PATIENCE, Reachability
+from fairlane._workers._reachability import HEARTBEAT_PATIENCE, Reachability
 
 
 class ReachabilityTest(unittest.TestCase):
     def test_only_a_lasting_outage_is_logged(self) -> None:
         reachability = Reachability()
-        with mock.patch("fairlane._reachability.clock") as clock, self.assertLogs("fairlane", "WARNING") as logs:
+        with mock.patch("fairlane._workers._reachability.clock") as clock, self.assertLogs("fairlane", "WARNING") as logs:
             for start, seconds in (0, 4), (10, 4), (100, 40), (150, 6):
                 for second in range(seconds):
                     clock.return_value = start + second

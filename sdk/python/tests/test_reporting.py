@@ -10,7 +10,7 @@ from contextlib import suppress
 from hosting import PATIENCE, HostingTest, endpoint, until
 
 from fairlane import Client, DirectoryStore, Health, InvalidArgument, task
-from fairlane._http import run
+from fairlane._network._http import run
 
 
 class LimitingProxy(socketserver.BaseRequestHandler):

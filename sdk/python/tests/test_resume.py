@@ -35,10 +35,10 @@ from fairlane import (
     Worker,
     task,
 )
-from fairlane._checkpoints import ENQUEUE, LIST, SAVE
-from fairlane._core import Core
 from fairlane._errors import Broken, Refused
-from fairlane._memory_checkpoints import MemoryCheckpoints
+from fairlane._fakes._memory_checkpoints import MemoryCheckpoints
+from fairlane._network._core import Core
+from fairlane._resumption._checkpoints import ENQUEUE, LIST, SAVE
 from fairlane.testing import FakeAsyncClient, FakeClient, FakeRun
 
 
@@ -51,7 +51,7 @@ class Base:
         super().setUp()
         self.stack = ExitStack()
         self.addCleanup(self.stack.close)
-        self.stack.enter_context(mock.patch("fairlane._core.logger.disabled", True))
+        self.stack.enter_context(mock.patch("fairlane._network._core.logger.disabled", True))
         self.stack.enter_context(warnings.catch_warnings())
         warnings.simplefilter("ignore", ValueChangedWarning)
         warnings.filterwarnings("ignore", "coroutine .* was never awaited")
@@ -534,11 +534,11 @@ class WorkerTest(OnCluster, ProgramTest):
             return await send(message)
 
         self.intercept(reject)
-        self.stack.enter_context(mock.patch("fairlane._claim_checkpoints.QUOTA_PAUSE", 0.01))
+        self.stack.enter_context(mock.patch("fairlane._resumption._claim_checkpoints.QUOTA_PAUSE", 0.01))
         self.work()
         self.assertEqual((self.play(resumable.one_step).wait(PATIENCE), self.log.calls), ("paid", ["paid"]))
         rejections.append(FairlaneError("STATE_FULL", "full"))
-        with mock.patch("fairlane._claim_checkpoints.QUOTA_PATIENCE", 0):
+        with mock.patch("fairlane._resumption._claim_checkpoints.QUOTA_PATIENCE", 0):
             job = self.play(resumable.decodes_at_once)
             self.assertEqual((job.wait(PATIENCE), job.get().attempt), ("[1, 2]", 2))
 
@@ -556,7 +556,7 @@ class WorkerTest(OnCluster, ProgramTest):
             return await send(message)
 
         self.intercept(old_node)
-        self.stack.enter_context(mock.patch("fairlane._session.UNDECLARED", 0.2))
+        self.stack.enter_context(mock.patch("fairlane._workers._session.UNDECLARED", 0.2))
         self.work(warm=2)
         self.log.wait("Heartbeat")
         job = self.play(resumable.one_step)

@@ -19,7 +19,7 @@ from cluster import shared
 from optional import needs
 
 from fairlane import AsyncClient, Client, DirectoryStore, FairlaneError, InvalidArgument, JobFailed, NewJob, Task, Worker, task
-from fairlane._payloads import Payloads
+from fairlane._conversion._payloads import Payloads
 
 IMAGE = os.urandom(3_000_000)
 

@@ -33,8 +33,8 @@ from fairlane import (
     task,
     testing,
 )
-from fairlane._address import parse
-from fairlane._proxy import Route, route
+from fairlane._network._address import parse
+from fairlane._network._proxy import Route, route
 
 text = Task("text", str, str)
 
@@ -259,7 +259,7 @@ class NameTest(unittest.TestCase):
             return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", one)) for one in ports]
 
         queue = new_queue()
-        with mock.patch("socket.getaddrinfo", resolve), mock.patch("fairlane._nodes.CONNECT", 0.6):
+        with mock.patch("socket.getaddrinfo", resolve), mock.patch("fairlane._network._nodes.CONNECT", 0.6):
             for enqueue in BOTH:
                 enqueue("localhost:1", "x", queue)
         self.assertEqual(pending(queue), 2)

@@ -15,7 +15,7 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from .._native import native
+from .._conversion._native import native
 from .._run import Cancelled, ClaimLost, Discard, Run, Stopped
 from .._task import Task
 from . import _errors

@@ -11,9 +11,9 @@ from django.core.signals import setting_changed
 
 from .._aio import AsyncClient
 from .._client import Client
-from .._discovery import instance
 from .._errors import InvalidArgument
 from .._fake import FakeAsyncClient, FakeClient
+from .._workers._discovery import instance
 from ._settings import read_settings
 from ._tasks import discover
 

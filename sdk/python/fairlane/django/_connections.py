@@ -13,8 +13,8 @@ from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.db import connections
 
-from .._core import logger
 from .._middleware import Middleware
+from .._network._core import logger
 from .._run import Run
 
 

@@ -8,8 +8,8 @@ import django
 from django.apps import apps
 from django.utils.module_loading import module_has_submodule
 
-from .._discovery import import_modules, members, runnable
 from .._task import Task
+from .._workers._discovery import import_modules, members, runnable
 from ._settings import read_settings
 
 HAS_TASKS = django.VERSION >= (6, 0)  # django.tasks

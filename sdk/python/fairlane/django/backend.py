@@ -18,13 +18,13 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from .._calls import TaskCall
-from .._discovery import members
 from .._enqueue import EnqueueOptions, NewJob
 from .._errors import FairlaneError, InvalidArgument
 from .._fake import FakeClient
 from .._messages import JobInfo
 from .._options import job_id, without_none
 from .._task import Task
+from .._workers._discovery import members
 from ._adapter import Adapter, adapters, declare, payload, signature
 from ._clients import get_client
 from ._results import stored_result, task_result

@@ -13,11 +13,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand
 from django.db import connections
 
-from .... import _command, _flags, _reload
 from ...._client import Client
 from ...._errors import InvalidArgument
 from ...._fake import FakeClient
 from ...._task import Task
+from ...._workers import _command, _flags, _reload
 from ..._clients import get_client
 from ..._tasks import discover
 

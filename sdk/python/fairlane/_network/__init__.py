@@ -1,0 +1,1 @@
+"""Carries calls to the cluster: settings, connections, HTTP, TLS, retries and failover."""

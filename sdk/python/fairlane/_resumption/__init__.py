@@ -1,0 +1,1 @@
+"""The machinery behind resumable jobs: steps, waits and their checkpoints."""

@@ -1,0 +1,99 @@
+"""Sends the checkpoint requests of a worker's claim to the cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+from typing import TYPE_CHECKING
+
+from .._control import explaining_old_nodes
+from .._errors import FairlaneError
+from .._network._core import Call, Message
+from .._network._http import clock, run
+from .._run import Cancelled, ClaimLost
+from .._workers._lease import Claim, State
+from ._checkpoints import ENQUEUE, LIST, QUOTA_REASONS, SAVE, Checkpoints
+
+if TYPE_CHECKING:
+    from .._workers._session import Session
+
+QUOTA_PATIENCE = 60.0  # seconds for which a save is resent while a quota rejects it
+QUOTA_PAUSE = 1.0  # seconds between those requests
+COST_PATIENCE = 3.0  # seconds for which reporting the cost can delay a release
+_CONFIRMATIONS = 3  # before one step; a cluster that is slower than a third of the lease must not prevent all steps
+
+
+class ClaimCheckpoints(Checkpoints):
+    """Resends each request through outages. A save continues after the handler is told to stop, because its work is already paid."""
+
+    def __init__(self, session: Session, claim: Claim) -> None:
+        super().__init__(claim.id, int(claim.message.get("checkpoints", 0)), session.core.config.payloads)
+        self._session = session
+        self._claim = claim
+        self._confirmed = -math.inf  # when the latest successful save was sent
+        self._confirming = threading.Lock()
+
+    def _confirm(self) -> None:
+        with self._confirming:
+            # The process can also be frozen while the response is on its way, so look at the clock again afterwards.
+            for _ in range(_CONFIRMATIONS):
+                if clock() - self._confirmed < self._claim.lease / 3:
+                    break
+                self._send(SAVE, {"sequence": str(next(self._sequence)), "startsStep": True})
+        if why := self._claim.why:
+            raise why
+
+    def report_cost(self) -> None:
+        """Try to store the attempt's cost, which a release cannot carry."""
+        session = self._session
+        message = {**self._credentials(SAVE), "sequence": str(next(self._sequence))}
+        with contextlib.suppress(FairlaneError):
+            run(session.core.call(SAVE, lambda _: message, call=Call(harmless=True), scope=session.scope, deadline=clock() + COST_PATIENCE))
+
+    def _credentials(self, method: str) -> Message:
+        claim = self._claim
+        fields: Message = {"fence": str(claim.fence)} if method in (SAVE, ENQUEUE, LIST) else {}
+        if method in (SAVE, ENQUEUE):
+            fields["session"] = self._session.id
+        if method == SAVE and claim.cost is not None:
+            fields["cost"] = str(claim.cost)
+        return fields
+
+    def _send(self, method: str, message: Message) -> Message:
+        session, claim = self._session, self._claim
+        give_up = math.inf
+        while True:
+            try:
+                with explaining_old_nodes():
+                    return self._call(method, message)
+            except FairlaneError as error:
+                if error.reason == "LOST_CLAIM" or session.ends_with(error) or session.scope.ended:
+                    session.claims.stop(claim, ClaimLost, State.LOST)
+                    raise claim.why or ClaimLost from None
+                if error.reason == "JOB_CANCELLED":
+                    session.claims.stop(claim, Cancelled)
+                    raise Cancelled from None
+                give_up = min(give_up, clock() + QUOTA_PATIENCE)
+                if method != SAVE or error.reason not in QUOTA_REASONS or claim.why or clock() >= give_up:
+                    raise
+            session.claims.wait_stopped(claim, QUOTA_PAUSE)
+
+    def _call(self, method: str, message: Message) -> Message:
+        session, claim = self._session, self._claim
+        sent = 0.0
+
+        def build(_: bool) -> Message:
+            nonlocal sent
+            if claim.why and (claim.state is State.LOST or "checkpoints" not in message):
+                raise claim.why
+            sent = clock()
+            return {**message, **self._credentials(method)}
+
+        response = run(session.core.call(method, build, call=Call(harmless=True), scope=session.scope))
+        if method == SAVE:
+            self._confirmed = max(self._confirmed, sent)
+            session.claims.renew(claim, sent)
+            if response.get("cancelled"):
+                session.claims.stop(claim, Cancelled)
+        return response

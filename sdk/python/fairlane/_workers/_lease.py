@@ -1,0 +1,241 @@
+"""Claims: the jobs in the hands of a worker, and for how long they may be used."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Iterable
+from enum import Enum
+from typing import TYPE_CHECKING, Any
+
+from .._messages import JobInfo, read
+from .._network._core import logger
+from .._network._http import clock
+from .._run import Cancelled, ClaimLost, Run, Sink, Stopped, TimedOut
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from ._executors import ExecutorWork
+    from ._output import Output
+
+LOOK = 1.0  # seconds between two looks at the leases, at most; three quarters of the shortest lease are 2.25 s
+_STALL = (
+    "no thread of this process ran for %.1f s, so no heartbeats were sent: a handler's C code held the GIL, or the process was "
+    "suspended. Jobs can lose their leases and run again. Run such handlers with Worker(..., processes=True)"
+)
+
+
+class State(Enum):
+    """Who may still use a claim."""
+
+    HELD = "the handler runs, or will"
+    FINISHING = "the handler has returned, and its outcome is on the way"
+    CUT = "no sign came from the cluster for too long; to be released, if it still stands"
+    LOST = "the cluster said that it is over"
+
+
+class Claim:
+    """One job in our hands. The lock of the table guards what changes."""
+
+    def __init__(self, message: dict[str, Any], granted: float) -> None:
+        self.fence = int(message["fence"])
+        # The claim's own fence, and what its job says of itself.
+        self.message: dict[str, Any] = message.get("job", {})
+        self.id = int(self.message.get("id", 0))
+        self.kind: str = self.message.get("kind", "")
+        self._job: JobInfo | None = None
+        self.lease = int(message.get("leaseMs", 0)) / 1000
+        self.beat = int(message.get("heartbeatMs", 0)) / 1000 or self.lease / 3
+        self.max_run = int(message.get("maxRunMs", 0)) / 1000  # 0: no limit
+        self.granted = granted  # from when the lease counts
+        self._began = granted
+        self.state = State.HELD
+        self.started = False
+        self.why: type[Stopped] | None = None  # the handler should end
+        self.told = 0.0  # since when
+        self.stopped: threading.Event | None = None  # created for the first thread that waits, because most jobs have none
+        self.when_stopped: list[Callable[[], object]] = []
+        self.output: Output | None = None
+        self.cost: int | None = None  # as the handler reported it
+        # Where the handler runs, for the stack of one that hangs.
+        self.thread = 0
+        self.greenlet: object = None
+        self.task: asyncio.Task[Any] | None = None
+        self.executor_work: ExecutorWork | None = None
+        self.captured = False  # an error tracker already has the handler's exception
+
+    @property
+    def job(self) -> JobInfo:
+        """The job. It is parsed on first use, because that is costly and many handlers never look at it."""
+        self._job = self._job or read(JobInfo, {**self.message, "fence": self.fence})
+        return self._job
+
+    def replace(self, message: dict[str, Any]) -> None:
+        """Replace the job with one whose arguments are decoded."""
+        self.message, self._job = message, None
+
+    def is_overdue(self) -> bool:
+        """Report whether ``max_run`` has passed, which tells a timeout from other losses. The margin allows for the cluster's clock."""
+        return bool(self.max_run) and self.why is not Cancelled and clock() - self._began >= self.max_run * 0.999 - 0.05
+
+    def left(self) -> float:
+        """Seconds until the handler must stop: three quarters of the lease, less what has passed."""
+        return self.lease * 0.75 - (clock() - self.granted)
+
+
+class ClaimedRun(Run):
+    """A Run that takes its job from the claim when it is first needed."""
+
+    def __init__(self, claim: Claim, sink: Sink) -> None:
+        self._claim = claim
+        self._sink = sink
+        self._abandoned = {}
+
+    def __getattr__(self, name: str) -> JobInfo:
+        if name != "job":
+            raise AttributeError(f"'Run' object has no attribute {name!r}")
+        self.job = self._claim.job
+        return self.job
+
+
+class Claims:
+    """What a session holds, as far as we know. Safe for threads."""
+
+    def __init__(self, heartbeat: float = math.inf) -> None:
+        self._lock = threading.RLock()
+        self.changed = threading.Condition(self._lock)
+        self._heartbeat = heartbeat  # the session's interval, in seconds
+        self._shortest_beat = heartbeat  # of the claims that were held since the last look
+        self._starting = 0  # claims that wait for a heartbeat
+        self._held: dict[int, Claim] = {}
+        self.over = False  # the session is no more, and its claims are lost
+
+    def add(self, claim: Claim) -> None:
+        """Take a claim in."""
+        with self._lock:
+            self._held[claim.fence] = claim
+            self._shortest_beat = min(self._shortest_beat, claim.beat)
+            over = self.over
+        if over:
+            self.stop(claim, ClaimLost, State.LOST)
+
+    def remove(self, claim: Claim) -> None:
+        """Take a claim out that is finished, released or lost."""
+        with self._lock:
+            self._held.pop(claim.fence, None)
+            # These refer back to the claim, which would keep the job's arguments until the cycle collector runs.
+            claim.output = None
+            claim.when_stopped.clear()
+
+    def holds(self, fence: int) -> bool:
+        """Report whether a claim is here."""
+        with self._lock:
+            return fence in self._held
+
+    def listed(self) -> list[Claim]:
+        """Give what a heartbeat names: what a handler or its outcome still needs."""
+        with self._lock:
+            return [claim for claim in self._held.values() if claim.state in (State.HELD, State.FINISHING)]
+
+    def next_beat(self, most: float) -> float:
+        """Seconds until a claim wants a heartbeat, at most so many."""
+        now = clock()
+        return min([most, *(claim.beat - (now - claim.granted) for claim in self.listed())])
+
+    def renew(self, claim: Claim, sent: float) -> None:
+        """Count the lease from a sign of life that was sent then. Answers may come out of order."""
+        with self._lock:
+            claim.granted = max(claim.granted, sent)
+            if self._starting:
+                self.changed.notify_all()
+
+    def start(self, claim: Claim) -> bool:
+        """Let the handler begin. With nothing left of the lease it waits for a heartbeat; False: the claim is lost."""
+        with self._lock:
+            while claim.state is State.HELD and not claim.why:
+                if claim.left() > 0:
+                    claim.started = True
+                    return True
+                self._starting += 1
+                self.changed.wait(LOOK)
+                self._starting -= 1
+            return False
+
+    def returned(self, claim: Claim) -> State:
+        """Say that the handler has returned, and give the state that the claim had."""
+        with self._lock:
+            before = claim.state
+            if before is State.HELD:
+                claim.state = State.FINISHING
+            return before
+
+    def stop(self, claim: Claim, why: type[Stopped], state: State | None = None) -> bool:
+        """Tell the handler to end. ``state``: the claim is no longer held. It reports whether this call did it."""
+        with self._lock:
+            if state:
+                if claim.state is not State.HELD:
+                    return False
+                claim.state = state
+                if state is State.LOST and claim.is_overdue():
+                    why = TimedOut
+            elif claim.why:
+                return False
+            claim.told = claim.told or clock()
+            claim.why = why
+            callbacks, claim.when_stopped = claim.when_stopped, []
+            if claim.stopped:
+                claim.stopped.set()
+            self.changed.notify_all()
+        for callback in callbacks:
+            callback()
+        return True
+
+    def on_stop(self, claim: Claim, callback: Callable[[], object]) -> None:
+        """Call back when the handler should end; at once, if it should already."""
+        with self._lock:
+            if not claim.why:
+                claim.when_stopped.append(callback)
+                return
+        callback()
+
+    def wait_stopped(self, claim: Claim, seconds: float) -> None:
+        """Wait until the handler should end, at most this long."""
+        with self._lock:
+            if claim.why:
+                return
+            stopped = claim.stopped = claim.stopped or threading.Event()
+        stopped.wait(seconds)
+
+    def lose_all(self) -> None:
+        """Say that the session is no more."""
+        with self._lock:
+            self.over = True
+            held = list(self._held.values())
+            self.changed.notify_all()
+        for claim in held:
+            self.stop(claim, ClaimLost, State.LOST)
+
+    def watch(self) -> Iterable[Claim]:
+        """Give claims whose handlers must stop, since no sign came from the cluster for three quarters of the lease."""
+        looked = clock()
+        while True:
+            nap = 0.0
+            with self._lock:
+                if self.over:
+                    return
+                running = [claim for claim in self._held.values() if claim.state is State.HELD and claim.started]
+                late = [claim for claim in running if claim.left() <= 0]
+                if not late:
+                    nap = min([LOOK, *(claim.left() for claim in running)])
+                    self.changed.wait(nap)
+                beat = self._shortest_beat
+                self._shortest_beat = min([self._heartbeat, *(claim.beat for claim in self._held.values())])
+            # This thread never waits for the network, so it notices a stall whenever it begins.
+            previous, looked = looked, clock()
+            if looked - previous - nap > beat:
+                logger.warning(_STALL, looked - previous - nap)
+                looked = clock()
+            for claim in late:
+                if self.stop(claim, ClaimLost, State.CUT):
+                    yield claim

@@ -1,0 +1,416 @@
+"""Handlers in child processes: for code that holds the GIL, that crashes, or that must be killed. _child has their side.
+
+A process is spawned, never forked, and runs one job at a time. It has no connection to the cluster: the worker's threads carry what
+it writes, and heartbeats continue whatever it does. For each slot, one thread keeps a process running.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import math
+import multiprocessing
+import os
+import pickle
+import signal
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from .._errors import FairlaneError, InvalidArgument
+from .._failure import Failure, unpack
+from .._network._core import logger
+from .._network._http import clock
+from .._once import Warn
+from .._resumption._pipe_checkpoints import serve
+from .._run import GiveBack, Stopped
+from . import _child, _child_logging, _interrupt, _programs
+from ._execute import Outcome
+from ._lease import Claim
+
+PROCESS = "fairlane handler"  # the name of handler processes
+STARTUP = 600.0  # seconds in which a process must have entered the lifespan and imported the tasks
+GOODBYE = 5.0  # seconds for an idle process to exit by itself
+POLL = 0.5  # seconds between two checks of a process
+SIGNAL_GAP = 0.05  # seconds between two attempts to interrupt a handler
+MAX_PAUSE = 30.0  # seconds between two attempts to start a process
+
+
+def pickled(value: object, what: str) -> bytes:
+    """Pickle something that handler processes need."""
+    try:
+        return pickle.dumps(value)
+    except Exception as error:
+        raise InvalidArgument(
+            f"processes=True cannot send {what} to handler processes ({error}); define it at the top level of a module, and let it "
+            "hold only values that can be pickled"
+        ) from None
+
+
+class _Child:
+    """One process, as the worker sees it."""
+
+    def __init__(self) -> None:
+        context = multiprocessing.get_context("spawn")
+        self.pipe: Any
+        self.pipe, theirs = context.Pipe()
+        notes, their_notes = context.Pipe(duplex=False)
+        self.notes = _child.Notes(notes)
+        with theirs, their_notes:
+            if os.name == "posix" and hasattr(os, "set_blocking"):
+                for end in (self.pipe, theirs):
+                    os.set_blocking(end.fileno(), True)  # gevent's sockets are not
+            self.process = context.Process(target=_child.main, args=(theirs, their_notes), name=PROCESS)
+            self.process.start()
+        self.pid = self.process.pid or 0
+        self.deadline = clock() + STARTUP  # when it is killed
+        self.started = False  # it has been ready
+        self.usable = False  # it is ready, and gets further jobs
+        self.jobs = 0  # so far
+        self.interrupted = False  # its handler, after which its state cannot be trusted
+        self.kill_at = math.inf  # an interrupted one
+        self.lifespan_programs: set[_programs.Program] | None = None
+        self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
+        self.cut_programs_short = False  # it exited normally, but programs of finished jobs were still running
+        self.gone = threading.Event()
+        self._sending = threading.Lock()
+
+    def send(self, *message: Any) -> None:
+        # Stops come from other threads than jobs. Whoever reads notices a process that is gone.
+        with self._sending, contextlib.suppress(OSError):
+            self.pipe.send(message)
+
+    def quit(self) -> None:
+        """Ask it to exit normally, so that the lifespan and atexit functions can clean up."""
+        self.deadline = min(self.deadline, clock() + GOODBYE)
+        self.send("quit")
+
+    def kill(self) -> None:
+        if self.process.exitcode == 0 and not self.doomed and _programs.started_by(self.pid, self.lifespan_programs):
+            self.cut_programs_short = True
+        self.process.kill()
+        _programs.kill(self.pid, self.doomed)
+
+    def how_it_ended(self) -> str:
+        """Describe its exit, as the predicate of a sentence."""
+        status = self.process.exitcode
+        if status is None or status >= 0:
+            return f"exited with status {status}"
+        try:
+            name = signal.Signals(-status).name
+        except ValueError:
+            name = f"signal {-status}"
+        return f"was killed by {name}" + (", possibly because the system ran out of memory" if name == "SIGKILL" else "")
+
+    def has_job_programs(self) -> bool:
+        """Report whether programs other than the lifespan's may be running, and doom them."""
+        programs = _programs.started_by(self.pid, self.lifespan_programs)
+        self.doomed |= programs or set()
+        return programs is None or bool(programs)
+
+
+class Pool:
+    """The handler processes of a worker. Safe for threads.
+
+    ``changed`` is called when a process becomes ready, and ``failed`` if a slot's first process cannot start.
+    """
+
+    def __init__(
+        self,
+        setup: _child.Setup,
+        *,
+        max_jobs: int | None,
+        max_memory: int | None,
+        changed: Callable[[], object],
+        failed: Callable[[BaseException], object],
+        warn: Warn,
+    ) -> None:
+        self.usable = 0  # processes, idle or not
+        self.problem = ""  # why the latest process did not start
+        self._setup = setup
+        self._stop_within = setup.stop_within
+        self._max_jobs = max_jobs or math.inf
+        self._max_memory = max_memory or math.inf
+        self._tell_changed = changed
+        self._tell_failed = failed
+        self._warn = warn
+        self._changed = threading.Condition()
+        self._idle: list[_Child] = []  # the most recently used one last
+        self._all: set[_Child] = set()
+        self._holders: set[int] = set()  # the threads of the slots for which a process is reserved
+        self._importable: set[str] = set()  # the kinds that some process has imported
+        self._keepers: list[threading.Thread] = []
+        self._closed = threading.Event()
+        self._pid = os.getpid()
+        atexit.register(self.close)
+
+    def warm(self, count: int) -> None:
+        """Keep this many processes running."""
+        while len(self._keepers) < count:
+            self._keepers.append(threading.Thread(target=self._keep, name="fairlane process", daemon=True))
+            self._keepers[-1].start()
+
+    def close(self) -> None:
+        """End all processes."""
+        atexit.unregister(self.close)
+        if os.getpid() != self._pid:
+            return  # a forked process is exiting, and the processes are its parent's
+        with self._changed:
+            self._closed.set()
+            children = list(self._all)
+        for child in children:
+            child.quit()
+        end = clock() + 2 * GOODBYE
+        for keeper in self._keepers:
+            keeper.join(max(end - clock(), 0))
+        for child in children:
+            if not child.gone.is_set():  # its keeper is stuck, for example in a log handler
+                child.kill()
+
+    # ---- the life of a process
+
+    def _keep(self) -> None:
+        """Start one process after the other. The previous one has exited by then, so its memory is free."""
+        first, pause = True, 0.0
+        while not self._closed.wait(pause):
+            child = None
+            try:
+                child = _Child()
+                error = self._watch(child)
+            except Exception as failed:
+                error = failed
+            finally:
+                if child:
+                    self._bury(child)
+            if self._closed.is_set():
+                return
+            status = child and child.process.exitcode
+            pause = min(max(2 * pause, POLL), MAX_PAUSE)
+            if child and child.started:
+                first = False
+                if child.jobs:
+                    pause = 0.0
+                else:
+                    logger.warning("an idle handler process %s; starting another one in %g s", child.how_it_ended(), pause)
+            elif error or status not in (-signal.SIGTERM, -signal.SIGINT):  # a signal for the worker can hit a process that is starting
+                error = error or _not_started(f"it {child and child.how_it_ended()}; its own error, if any, is on stderr")
+                if first:
+                    self._tell_failed(error)
+                    return
+                self.problem = type(error).__name__
+                logger.warning("cannot start a handler process; retrying in %g s: %s", pause, error.__cause__ or error)
+
+    def _watch(self, child: _Child) -> BaseException | None:
+        """Read a process's notes until it exits or is overdue. Returns why it did not start, if it said so."""
+        child.send(self._setup, _child_logging.settings())
+        with self._changed:
+            self._all.add(child)
+        if self._closed.is_set():
+            child.quit()
+        error, exited = None, False
+        try:
+            while clock() < child.deadline:
+                if child.notes.pipe.poll(POLL):
+                    error = self._read_note(child) or error
+                if not exited and not child.process.is_alive():
+                    # The processes that it forked keep the pipe open. Its last notes are still worth reading.
+                    exited, child.deadline = True, clock() + 1
+                    self._withdraw(child)
+                    child.kill()
+        except (EOFError, OSError):
+            self._withdraw(child)
+            child.process.join(1)
+            return error
+        return error if error or exited else _not_started(f"it was not ready within {STARTUP:g} s")
+
+    def _read_note(self, child: _Child) -> BaseException | None:
+        word, *rest = child.notes.receive() or ("",)
+        if word == "log":
+            try:
+                _child_logging.deliver(*rest)
+            except Exception:
+                logger.exception("cannot log a record of a handler process")
+        elif word == "spent":
+            if self._withdraw(child):
+                child.quit()
+        elif word == "broken":
+            child.quit()
+            return unpack(rest[1], rest[0]) or _not_started(rest[0])
+        elif word == "ready":
+            return self._admit(child, rest[0])
+        return None
+
+    def _admit(self, child: _Child, missing: dict[str, str]) -> BaseException | None:
+        for kind, why in missing.items():
+            if kind in self._importable:  # so the fault is this process's, and no job must fail for it
+                child.quit()
+                return _not_started(why)
+            logger.warning("jobs of the kind %s will fail: %s", kind, why)
+        child.lifespan_programs = _programs.started_by(child.pid)
+        with self._changed:
+            if self._closed.is_set() or not child.process.is_alive():
+                return None
+            self._importable |= self._setup.tasks.keys() - missing.keys()
+            child.started, child.usable, child.deadline = True, True, math.inf
+            self.usable += 1
+            self.problem = ""
+            self._idle.insert(0, child)
+            self._changed.notify()
+        self._tell_changed()
+        return None
+
+    def _withdraw(self, child: _Child) -> bool:
+        """Give a process no further job, and report whether it was idle."""
+        with self._changed:
+            self.usable -= child.usable
+            child.usable = False
+            if idle := child in self._idle:
+                self._idle.remove(child)
+            return idle
+
+    def _bury(self, child: _Child) -> None:
+        self._withdraw(child)
+        child.kill()
+        if child.cut_programs_short:
+            self._warn(
+                "programs",
+                "killed programs that a handler had left running, because its process has exited. Wait for them in the handler, "
+                "or start those that must survive with subprocess.Popen(..., start_new_session=True)",
+            )
+        child.process.join(GOODBYE)
+        child.notes.pipe.close()
+        with self._changed:
+            self._all.discard(child)
+        child.gone.set()
+
+    # ---- jobs
+
+    def reserve(self, within: float) -> bool:
+        """Reserve a ready process for the calling slot, or confirm its reservation. Without one, a slot must not claim a job."""
+        slot = threading.get_ident()
+        with self._changed:
+            self._holders.discard(slot)
+            if reserved := self._changed.wait_for(lambda: len(self._holders) < self.usable, within):
+                self._holders.add(slot)
+            return reserved
+
+    def unreserve(self) -> None:
+        """End the calling slot's reservation."""
+        with self._changed:
+            self._holders.discard(threading.get_ident())
+            self._changed.notify()
+
+    def run(self, kind: str, claim: Claim, on_stop: Callable[[Callable[[], object]], None]) -> Outcome:
+        """Run a job's handler in a process, which is killed if the handler does not stop in time."""
+        with self._changed:
+            child = self._idle.pop() if self._idle else None
+        if not child or not child.process.is_alive():
+            if child:
+                self._withdraw(child)
+            return b"", GiveBack(0, "its handler process exited before the job started")
+        child.jobs += 1
+        child.send("run", claim.fence, kind, claim.message)
+        on_stop(lambda: child.send("stop", claim.fence, claim.why.__name__ if claim.why else ""))
+        try:
+            ended = self._listen(child, claim)
+        except Exception as broken:
+            return b"", self._abort(child, claim, broken)
+        if ended.error and ended.original:
+            # Only an observer is worth importing a library that the handler alone has loaded.
+            ended.error.__cause__ = unpack(ended.original, str(ended.error), may_import=self._setup.send_exceptions)
+        claim.captured = ended.captured
+        self._reuse(child, claim, ended)
+        return ended.result, ended.error
+
+    def _listen(self, child: _Child, claim: Claim) -> _child.Ended:
+        assert claim.output
+        while True:
+            if child.pipe.poll(SIGNAL_GAP if claim.why else POLL):
+                word, *rest = child.pipe.recv()
+                if word == "end":
+                    return _child.Ended(*rest)
+                if word == "progress":
+                    claim.output.progress(*rest)
+                elif word == "warn":
+                    self._warn(*rest)
+                elif word == "interval":
+                    claim.output.set_interval(*rest)
+                elif word == "cost":
+                    claim.output.set_cost(*rest)
+                elif word == "checkpoints":
+                    serve(claim.output.checkpoints(), functools.partial(child.send, word, claim.fence), *rest)
+                elif word == "prerequisites":
+                    try:
+                        child.send(word, claim.fence, claim.output.prerequisites(*rest))
+                    except (FairlaneError, Stopped) as error:
+                        child.send(word, claim.fence, error)
+                else:
+                    with contextlib.suppress(Stopped):
+                        claim.output.write(rest[0], True)
+            elif child.gone.is_set():
+                raise EOFError
+            # After each message too: a handler that reports progress all the time must also end.
+            if claim.why and clock() - claim.told > self._stop_within:
+                self._interrupt(child, claim, claim.why)
+
+    def _interrupt(self, child: _Child, claim: Claim, why: type[Stopped]) -> None:
+        if not child.interrupted:
+            child.interrupted, child.kill_at = True, clock() + _interrupt.CLEANUP
+            child.has_job_programs()  # now, because the handler's cleanup may orphan them
+            child.send("interrupt", claim.fence, why.__name__)
+            logger.warning(
+                "job %d was still running %g s after it was told to stop; interrupting it and replacing its process",
+                claim.id,
+                self._stop_within,
+            )
+        if clock() >= child.kill_at:
+            raise _TooLate
+        _interrupt.send(child.pid)
+
+    def _abort(self, child: _Child, claim: Claim, broken: Exception) -> Failure:
+        """End a process whose job has no outcome, and return the job's error."""
+        self._withdraw(child)
+        if isinstance(broken, (EOFError, OSError)):
+            child.quit()
+            child.gone.wait()
+            return Failure(f"the handler process {child.how_it_ended()}")
+        child.has_job_programs()
+        child.kill()
+        child.gone.wait()
+        if isinstance(broken, _TooLate):
+            logger.warning("job %d did not stop when it was interrupted; killed its process", claim.id)
+            return Failure("the handler did not stop when asked to and was killed")
+        return Failure(f"cannot process the handler's output: {broken}")
+
+    def _reuse(self, child: _Child, claim: Claim, ended: _child.Ended) -> None:
+        """Keep a process for the next job, or replace it."""
+        # Killing only the programs could break the next job, if they belong to a pool that jobs share.
+        unclean = bool(claim.why or ended.left) and (child.has_job_programs() or bool(ended.left) or child.interrupted)
+        if ended.left and not child.interrupted:
+            self._warn(
+                f"left {claim.kind}",
+                f"replacing a handler process because job {claim.id} {claim.kind} left work running: {', '.join(ended.left)}. End it "
+                "in the handler or, if all jobs share it, start it in the lifespan",
+            )
+        if ended.memory > self._max_memory:
+            logger.info("replacing a handler process that uses %d MiB after job %d", ended.memory >> 20, claim.id)
+        elif child.jobs < self._max_jobs and not unclean:
+            with self._changed:
+                if child.usable:
+                    self._idle.append(child)
+                    return
+        self._withdraw(child)
+        child.quit()
+        if child.interrupted and not child.gone.wait(max(child.kill_at - clock(), 0)):
+            child.kill()
+        if unclean:
+            child.gone.wait()  # a retry must not overlap with what is left
+
+
+class _TooLate(Exception):
+    pass
+
+
+def _not_started(why: str) -> FairlaneError:
+    return FairlaneError("PROCESS_FAILED", f"a handler process could not start: {why}")
