@@ -12,7 +12,7 @@ import { Project, root } from "./project.js";
 
 const git = (...args: string[]) => execFileSync("git", args, { cwd: root, encoding: "utf8" });
 
-for (const release of ["fc34218", "246fb86"]) {
+for (const release of ["fc34218", "246fb86", "825fa3e3"]) {
   const missing = spawnSync("git", ["cat-file", "-e", release], { cwd: root }).status !== 0;
   const skip = missing && !process.env["CI"] && "this clone lacks the release";
   test(`programs written for ${release}`, { skip }, (t) => programsOf(t, release));

@@ -166,4 +166,12 @@ _246FB86 = [
     ),
 ]
 
-DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86}
+_825FA3E3 = [
+    *_private(
+        "test_attempts.py", {"TimedOut, _interrupt, task, testing": "TimedOut, task, testing\nfrom fairlane._workers import _interrupt"}
+    ),
+    *_private("test_endings.py", {"from fairlane import _interrupt": "from fairlane._workers import _interrupt"}),
+    *_private("test_output.py", {"Run, _output, task": "Run, task\nfrom fairlane._workers import _output"}),
+]
+
+DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86, "825fa3e3": _825FA3E3}

@@ -21,6 +21,9 @@ class ReleasesTest(unittest.TestCase):
     def test_246fb86(self):
         self.check("246fb86", "test_values", "test_signatures", "test_conversions")
 
+    def test_825fa3e3(self):
+        self.check("825fa3e3", "test_values", "test_signatures", "test_handlers")
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -129,4 +129,5 @@ export const differences: Record<string, Difference[]> = {
     ...retriesInPlace,
     ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts"),
   ],
+  "825fa3e3": [],
 };
