@@ -41,6 +41,7 @@ FORMING = 3.0  # seconds that a new or just upgraded cluster gets to raise its f
 # What does not pass by itself.
 _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_KIND_QUEUE_PAUSED"}
 _UNDECODED = "cannot decode job %d; returning the value as stored: %s"
+_GapChunk = Chunk  # release 246fb86 pickled a chunk after dropped output under this name
 
 
 def fresh_field(fresh: bool) -> Message:

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
+from . import _pickling
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskBase, TaskCall
 from ._conversion._hints import function_of, resolve
 from ._conversion._parameters import parameters_of
@@ -362,6 +363,11 @@ def _default_kind(handler: Callable[..., Any]) -> str:
 def _restore(load: Callable[[], Any], kind: str, retry_on: Exceptions | None, discard_on: Exceptions) -> Any:
     found = load()
     return found if isinstance(found, Task) else task(kind, retry_on=retry_on, discard_on=discard_on)(found)
+
+
+def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None, discard_on: Exceptions = ()) -> Any:  # pyright: ignore[reportUnusedFunction]
+    """Load a task that release fc34218 or 246fb86 pickled."""
+    return _restore(lambda: _pickling._find(module, name), kind, retry_on, discard_on)
 
 
 def _exception_classes(given: Exceptions, name: str) -> tuple[type[BaseException], ...]:
