@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sort"
@@ -248,8 +249,8 @@ func wire(m proto.Message) []byte {
 
 // TestDigests compares the digests of fixed random histories with a list in the repository. The list is the same for every
 // architecture, operating system and run: GOARCH=386 go test ./fsm -run TestDigests, or GOOS=wasip1 GOARCH=wasm, must pass with it, and
-// each run has other map seeds. The lists of former rules never change. A change of the state's meaning or encoding changes the newest list
-// (-rewrite) and deserves a look.
+// each run has other map seeds. The lists of released formats never change, so -rewrite writes only
+// that of a format that is still being developed.
 func TestDigests(t *testing.T) {
 	for _, rules := range storedRules {
 		t.Run(fmt.Sprintf("rules=%d", rules), func(t *testing.T) { compareDigests(t, rules) })
@@ -262,7 +263,7 @@ func compareDigests(t *testing.T, rules uint32) {
 	for seed := uint64(1); seed <= 40; seed++ {
 		got = append(got, fmt.Sprintf("%d %x", seed, digest(t, runHistoryOf(seed, rules, 60))))
 	}
-	if *rewrite && rules == fsm.Rules {
+	if *rewrite && rules > slices.Max(slices.Collect(maps.Values(releasedFormats))) {
 		if err := os.WriteFile(path, []byte(strings.Join(got, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -55,6 +55,7 @@ var rules = map[string]rule{
 	"internal/headroom":   {ours: []string{logGen}},
 	"internal/history":    {ours: []string{"fsm", logGen}},
 	"internal/options":    {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
+	"internal/replaylog":  {ours: []string{"fsm", logGen}},
 }
 
 // owned modules are imported by the packages named only; a prefix of the import path decides.
