@@ -1,11 +1,12 @@
 package fsm
 
-// This file has the numbers that decide what a log entry does. A node that replays a log with another
-// value reaches another state or returns other results, so never change one. New behavior needs a new
-// format version and a constant of its own: see docs/extending.md#change-stored-data.
+// This file has the numbers that decide what a log entry does. A node that replays a log with
+// another value reaches another state or returns other results, so never change one. New behavior
+// needs a new format version and a constant of its own: see docs/extending.md#change-stored-data.
 //
-// Packages scheduler and jobstore have a file of the same name. Constants that affect only reads, the
-// API or memory layout are declared where they are used. Lengths are bytes, and times milliseconds.
+// Packages scheduler and jobstore have a file of the same name. Constants that affect only reads,
+// the API or memory layout are declared where they are used. Lengths are bytes, and times
+// milliseconds.
 
 // Work budgets of one log entry. Later entries do the rest.
 const (
@@ -30,8 +31,9 @@ const (
 	// payload.
 	retryWork         = 4
 	retryBytesPerWork = 4 << 10
-	// itemsPerWeight is how many prerequisites, output parts or fire times cost as much as one visit
-	// or one simple command. checkpointsPerWeight is the same for saving or deleting checkpoints.
+	// itemsPerWeight is how many prerequisites, output parts or fire times cost as much as one
+	// visit or one simple command. checkpointsPerWeight is the same for saving or deleting
+	// checkpoints.
 	itemsPerWeight       = 16
 	checkpointsPerWeight = 4
 	// maxInlineReleases is how many prerequisites a job releases without a follow-up.
@@ -44,10 +46,11 @@ const (
 
 // Work budgets of one command or one decision.
 const (
-	// maxDeleteWork is the number of jobs and pieces of output after which a command stops deleting.
+	// maxDeleteWork is the number of jobs and pieces of output after which a command stops
+	// deleting.
 	maxDeleteWork = 4096
-	// maxExpiredInClaim is how many overdue picks a claim expires when the timers have fallen behind.
-	// It then returns no job, and the next entry continues.
+	// maxExpiredInClaim is how many overdue picks a claim expires when the timers have fallen
+	// behind. It then returns no job, and the next entry continues.
 	maxExpiredInClaim = 16
 	// maxOverdueLooks is how many jobs a claim looks at that are overdue after affinity_wait.
 	maxOverdueLooks = 64
@@ -166,8 +169,8 @@ const (
 	maxSessionAnswerBytes = 512 << 10
 	// mostExclusions is how many jobs a worker, by name, can be excluded from.
 	mostExclusions = 100
-	// maxKeyBacklogs is in how many combinations of queue, kind and shape one key of a limit can have
-	// unfinished jobs: opening or closing the key costs a step for each.
+	// maxKeyBacklogs is in how many combinations of queue, kind and shape one key of a limit can
+	// have unfinished jobs: opening or closing the key costs a step for each.
 	maxKeyBacklogs = 64
 	// maxOverrides is how many overrides all limits have together.
 	maxOverrides = 100_000
@@ -184,8 +187,8 @@ const (
 
 // A claim costs one step for each shape among the pending jobs, and callers choose the shapes. So
 // beyond the first two bounds new amounts of memory are rounded and new affinities ignored, and at
-// shapeSlack times these bounds a new shape is refused. Powers of two without needs are few, and are
-// not counted.
+// shapeSlack times these bounds a new shape is refused. Powers of two without needs are few, and
+// are not counted.
 const (
 	exactUserShapes    = 32
 	exactClusterShapes = 256
@@ -206,7 +209,8 @@ const (
 	MaxAttemptErrorBytes = 1 << 10
 	// MaxJobErrorBytes is the same for all attempts together, including 64 bytes for each.
 	MaxJobErrorBytes = 8 << 10
-	// MaxAttemptCosts is how many of its latest attempts' costs a job keeps, beside the total of all.
+	// MaxAttemptCosts is how many of its latest attempts' costs a job keeps, beside the total of
+	// all.
 	MaxAttemptCosts = 32
 	// MaxAudit is how many audit records are kept: the newest.
 	MaxAudit = 10_000
@@ -226,17 +230,18 @@ const (
 	mostSteps = 64
 	// mostDecisions is how many of the latest claims have a record of why they got their job.
 	mostDecisions = 16_384
-	// mostEnded is how many ended sessions are remembered. Beyond it the lowest number is forgotten,
-	// and is refused with session_ended.
+	// mostEnded is how many ended sessions are remembered. Beyond it the lowest number is
+	// forgotten, and is refused with session_ended.
 	mostEnded = 10_000
-	// mostTicks is how many tick records of a schedule are kept, and fewTicks how many while the state
-	// is nearly full.
+	// mostTicks is how many tick records of a schedule are kept, and fewTicks how many while the
+	// state is nearly full.
 	mostTicks = 64
 	fewTicks  = 8
 
 	// maxRemainingSchedules is how many schedules the result of a revocation names.
 	maxRemainingSchedules = 100
-	// A refusal quotes a value of up to quotedValueBytes, and lists up to listedNames of a key's names.
+	// A refusal quotes a value of up to quotedValueBytes, and lists up to listedNames of a key's
+	// names.
 	quotedValueBytes = 64
 	listedNames      = 5
 )
@@ -269,7 +274,8 @@ const (
 	keyAnswersShare = 16
 )
 
-// What records count in the bytes of the state, beyond their own text. Jobs are in package jobstore.
+// What records count in the bytes of the state, beyond their own text. Jobs are in package
+// jobstore.
 const (
 	answerOverhead         = 256
 	enqueueOutcomeBytes    = 16  // in a stored answer
@@ -345,8 +351,8 @@ const (
 	leasesInSession = 3
 	// graceMs is how late a worker's heartbeat or claim can be before it counts as unresponsive.
 	graceMs = 2_000
-	// leastKept is how long a finished job is kept at least, whatever the settings say. A caller that
-	// waits for it learns its outcome, also when its node fails and it asks another.
+	// leastKept is how long a finished job is kept at least, whatever the settings say. A caller
+	// that waits for it learns its outcome, also when its node fails and it asks another.
 	leastKept = 10_000
 	// keyLife is how long an idempotency key is kept. It outlives its job.
 	keyLife = 24 * 60 * 60 * 1000
@@ -359,7 +365,8 @@ const (
 	// suspectFailures in a row back a worker off: from one user's jobs if they are that user's, and
 	// from all if there are this many without counting the user who has most.
 	suspectFailures = 3
-	// witnessFailures in a row end a witness. One is not enough, since healthy workers fail jobs too.
+	// witnessFailures in a row end a witness. One is not enough, since healthy workers fail jobs
+	// too.
 	witnessFailures = 2
 	pauseGrowth     = 2 // after each failed probe
 	maxPauseFactor  = 32
@@ -400,15 +407,15 @@ const (
 	// twice, even if a key is created again under its previous name.
 	revisionBits = 16
 	// From format version 9, a payload of minSummarized bytes enters the hash of its request as a
-	// length and a CRC-32C, which takes a tenth of the time of SHA-256. The hash only reveals a client
-	// that reuses a request number by mistake.
+	// length and a CRC-32C, which takes a tenth of the time of SHA-256. The hash only reveals a
+	// client that reuses a request number by mistake.
 	minSummarized = 8 << 10
 	// minutesMillis is the period of max_new_users_per_minute.
 	minutesMillis = 60_000
 )
 
-// Texts that are stored, or that decide what is valid. The errors name no worker or duration, so that
-// equal causes are grouped together.
+// Texts that are stored, or that decide what is valid. The errors name no worker or duration, so
+// that equal causes are grouped together.
 const (
 	// DefaultQueue is the queue of a job that names none.
 	DefaultQueue = "default"

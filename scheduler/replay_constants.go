@@ -1,9 +1,10 @@
 package scheduler
 
-// These constants decide which job a claim gets and which commands are valid, so a change needs a new
-// format version: see fsm/replay_constants.go.
+// These constants decide which job a claim gets and which commands are valid, so a change needs a
+// new format version: see fsm/replay_constants.go.
 const (
-	// A search with a Filter looks at this many jobs of one user, and of all users of a queue and shape.
+	// A search with a Filter looks at this many jobs of one user, and of all users of a queue and
+	// shape.
 	maxLooksInGroup = 250
 	maxLooksInPart  = 1000
 
@@ -11,6 +12,7 @@ const (
 	MaxNameBytes = 64
 	// Any is the name of the line over all queues. It stands last in a chain.
 	Any = "*"
-	// Memory names a worker's memory budget where resources are named, so no counted resource has it.
+	// Memory names a worker's memory budget where resources are named, so no counted resource has
+	// it.
 	Memory = "memory"
 )

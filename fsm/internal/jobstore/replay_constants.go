@@ -1,7 +1,8 @@
 package jobstore
 
-// What a job counts in the bytes of the state, beyond its own text. These numbers decide when quotas
-// refuse and when eviction starts, so a change needs a new format version: see fsm/replay_constants.go.
+// What a job counts in the bytes of the state, beyond its own text. These numbers decide when
+// quotas refuse and when eviction starts, so a change needs a new format version: see
+// fsm/replay_constants.go.
 const (
 	// JobOverhead is for the record and its entries in the indexes.
 	JobOverhead = 512
