@@ -34,6 +34,14 @@ func (m *Machine) HasFollowUps() bool { return m.impl.(*machine).hasFollowUps() 
 //go:noinline
 func (m *Machine) CheckpointsStored() int { return m.impl.(*machine).checkpoints.Len() }
 
+// LinksStored counts the records that connect jobs with their prerequisites and batches.
+//
+//go:noinline
+func (handle *Machine) LinksStored() int {
+	m := handle.impl.(*machine)
+	return m.edges.Len() + m.countedRetries.Len() + len(m.keptFor) + len(m.keepsFrom)
+}
+
 // StoppedByHolds returns those of the jobs that a hold on a limit stops, according to the board.
 //
 //go:noinline
