@@ -46,8 +46,7 @@ func (s *byteSignal) add(bytes int) {
 func (n *Node) manageSpace() {
 	n.space = space.New(n.stores.Files())
 	n.stores.Snapshots.SnapshotStore = n.space.Snapshots(n.stores.Snapshots.SnapshotStore)
-	n.machine.payloads.hasRoom = n.space.HasRoom
-	n.machine.payloads.logged.locate = n.stores.Locate
+	n.machine.payloads.Attach(n.space.HasRoom, n.stores.Locate)
 }
 
 // watchSpace checks the disk and takes early snapshots until the node stops.
@@ -67,9 +66,9 @@ func (n *Node) watchSpace() {
 		if err != nil && warnings.IsNew("space") {
 			n.log.Warn("could not free disk space", "error", err)
 		}
-		n.machine.payloads.logged.allow(verdict.Ample)
+		n.machine.payloads.Allow(verdict.Ample)
 		if verdict.Shortage == "" {
-			if err := n.machine.payloads.check(); err != nil {
+			if err := n.machine.payloads.Check(); err != nil {
 				verdict.Shortage = n.config.DataDir + " does not accept payload files: " + err.Error()
 			}
 		}

@@ -1,4 +1,4 @@
-package cluster
+package payloads
 
 import (
 	"bytes"
@@ -14,8 +14,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -49,8 +47,8 @@ func TestPayloadFiles(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		t.Run(fmt.Sprint("full=", full), func(t *testing.T) {
 			var log bytes.Buffer
-			c := Config{DataDir: t.TempDir(), Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
-			files := newPayloadFiles(c, func(err error) { t.Error(err) })
+			dir := t.TempDir()
+			files := New(dir, 0, hclog.New(&hclog.LoggerOptions{Output: &log}), func(err error) { t.Error(err) })
 			files.hasRoom = func(int64) bool { return !full }
 			m := fsm.NewWith(files)
 			enqueueLong(m, jobs)
@@ -60,7 +58,7 @@ func TestPayloadFiles(t *testing.T) {
 			if said := strings.Count(log.String(), "waiting jobs in memory"); (files.last == nil) != full || (said == 1) != full {
 				t.Errorf("a file is there: %v; said:\n%s", files.last != nil, log.String())
 			}
-			if list, err := os.ReadDir(c.DataDir); err != nil || len(list) != 0 {
+			if list, err := os.ReadDir(dir); err != nil || len(list) != 0 {
 				t.Errorf("%v in the data directory, %v", list, err)
 			}
 		})
@@ -69,7 +67,7 @@ func TestPayloadFiles(t *testing.T) {
 
 // TestPayloadsGoToTheDisk: they are handed over while they come, in order, and never more than a little is left.
 func TestPayloadsGoToTheDisk(t *testing.T) {
-	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { t.Error(err) })
+	files := New(t.TempDir(), 0, hclog.NewNullLogger(), func(err error) { t.Error(err) })
 	end := make(map[*os.File]int64)
 	files.writeBack = func(file *os.File, offset, size int64) error {
 		if offset != end[file] {
@@ -94,7 +92,7 @@ func TestPayloadsGoToTheDisk(t *testing.T) {
 // TestUnreadablePayload: a node whose disk can't read a payload ends, to start again with all of them.
 func TestUnreadablePayload(t *testing.T) {
 	var reason error
-	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reason = err })
+	files := New(t.TempDir(), 0, hclog.NewNullLogger(), func(err error) { reason = err })
 	stored := files.Keep([][]byte{[]byte("pay"), nil, []byte("load")})
 	got := make([]byte, 3)
 	if stored.Read(got, 1); string(got) != "ayl" {
@@ -111,7 +109,7 @@ func TestUnreadablePayload(t *testing.T) {
 	stored.Read(got, 1)
 }
 
-func awaitFlush(files *payloadFiles) {
+func awaitFlush(files *Files) {
 	for busy := true; busy; runtime.Gosched() {
 		files.mu.Lock()
 		busy = len(files.dirty) > 0
@@ -133,7 +131,7 @@ func TestPayloadCorruptionSweep(t *testing.T) {
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var reason error
-	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reason = err })
+	files := New(t.TempDir(), 0, hclog.NewNullLogger(), func(err error) { reason = err })
 	m := fsm.NewWith(files)
 	want := make(map[fsm.JobID][]byte)
 	for len(want) < jobs || files.last == nil { // with some seeds, the first jobs all fit in memory
@@ -205,39 +203,6 @@ func enqueueBatch(payload []byte) *logv1.Batch {
 		Commands: []*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: enqueue}}}}
 }
 
-// TestCorruptPayloadInApply: a corrupt payload that a log entry reads is not blamed on the entry,
-// which would mean status 70.
-func TestCorruptPayloadInApply(t *testing.T) {
-	var reasons []error
-	m := newMachine(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, nil, func(err error) { reasons = append(reasons, err) })
-	apply := func(batch *logv1.Batch) {
-		data, err := proto.Marshal(batch)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.Apply(&raft.Log{Index: m.applied() + 1, Term: 1, Type: raft.LogCommand, Data: data})
-	}
-	for range 4 {
-		apply(enqueueBatch(make([]byte, 1<<20)))
-	}
-	if _, err := m.payloads.last.WriteAt([]byte{1}, 0); err != nil {
-		t.Fatal(err)
-	}
-	batch := enqueueBatch(nil)
-	batch.Commands = []*logv1.Command{
-		{Op: &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: 1}}}, {Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: 1}}},
-	}
-	apply(batch)
-	if len(reasons) == 0 {
-		t.Fatal("the node continues")
-	}
-	for _, reason := range reasons {
-		if fault.ExitCode(reason) != fault.ExitRestart {
-			t.Errorf("status %d for: %v", fault.ExitCode(reason), reason)
-		}
-	}
-}
-
 // TestPayloadWriteFaults: an I/O error or a stall, in a write or in write-back, asks for a restart.
 func TestPayloadWriteFaults(t *testing.T) {
 	hang := func() error { time.Sleep(6 * time.Second); return nil }
@@ -258,7 +223,7 @@ func TestPayloadWriteFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reasons := make(chan error, 100)
-				files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reasons <- err })
+				files := New(t.TempDir(), 0, hclog.NewNullLogger(), func(err error) { reasons <- err })
 				files.writeAt = func(_ *os.File, data []byte, _ int64) (int, error) { return len(data), c.write() }
 				files.writeBack = func(_ *os.File, _, size int64) error {
 					if size == 0 {
@@ -284,13 +249,13 @@ func TestPayloadWriteFaults(t *testing.T) {
 
 // TestUnwritablePayloads: a quota is reported for as long as it lasts, without any further Keep.
 func TestUnwritablePayloads(t *testing.T) {
-	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { t.Error(err) })
+	files := New(t.TempDir(), 0, hclog.NewNullLogger(), func(err error) { t.Error(err) })
 	files.writeAt = func(*os.File, []byte, int64) (int, error) { return 0, syscall.EDQUOT }
-	if files.Keep([][]byte{{1}}) != nil || !errors.Is(files.check(), syscall.EDQUOT) {
-		t.Errorf("the quota is not reported: %v", files.check())
+	if files.Keep([][]byte{{1}}) != nil || !errors.Is(files.Check(), syscall.EDQUOT) {
+		t.Errorf("the quota is not reported: %v", files.Check())
 	}
 	files.writeAt = (*os.File).WriteAt
-	if err := files.check(); err != nil {
+	if err := files.Check(); err != nil {
 		t.Errorf("after the quota was raised: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package payloads
 
 import (
 	"cmp"
@@ -41,13 +41,13 @@ var (
 	errNoPayloadRoom = errors.New("the log needs the remaining disk space")
 )
 
-// payloadFiles keep the payloads of jobs out of the node's memory. They are not durable: nothing is
+// Files keep the payloads of jobs out of the node's memory. They are not durable: nothing is
 // synced, and a restart rebuilds them from the log and the snapshot. A file is unlinked when it is
 // created, so a crash leaves nothing behind. The garbage collector closes it, which frees its space,
 // once no job and no snapshot refers to it.
 //
 // Only Raft's goroutine for the state machine calls Keep.
-type payloadFiles struct {
+type Files struct {
 	dir   string
 	stall time.Duration
 	log   hclog.Logger
@@ -86,12 +86,14 @@ type payloadFile struct {
 	isLog      bool
 	size, free atomic.Int64 // size stays 0 in a segment
 	handed     int64        // bytes that were queued for write-back
-	owner      *payloadFiles
+	owner      *Files
 }
 
-func newPayloadFiles(c Config, fatal func(error)) *payloadFiles {
-	p := &payloadFiles{
-		dir: c.DataDir, stall: cmp.Or(c.Timing.WriteStall, diskio.DefaultStall), log: c.Logger.Named("payloads"), fatal: fatal,
+// New returns a store whose files are in dir. It calls fatal with a *fault.RestartError if a file
+// is corrupt or fails, or if a write takes longer than stall; 0 means diskio.DefaultStall.
+func New(dir string, stall time.Duration, log hclog.Logger, fatal func(error)) *Files {
+	p := &Files{
+		dir: dir, stall: cmp.Or(stall, diskio.DefaultStall), log: log, fatal: fatal,
 		hasRoom: func(int64) bool { return true }, writeAt: (*os.File).WriteAt, writeBack: diskio.WriteBack,
 	}
 	p.logged.files, p.logged.wake = p, make(chan struct{}, 1)
@@ -100,7 +102,7 @@ func newPayloadFiles(c Config, fatal func(error)) *payloadFiles {
 
 // Keep implements fsm.PayloadStore. While the disk is full or fails, payloads stay in memory. The
 // node then reports a shortage, which stops new jobs.
-func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
+func (p *Files) Keep(payloads [][]byte) fsm.StoredPayloads {
 	if len(payloads) == 1 {
 		if kept := p.logged.keep(payloads[0]); kept != nil {
 			return kept
@@ -123,14 +125,14 @@ func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 }
 
 // pauses reports whether a write has just failed.
-func (p *payloadFiles) pauses() bool {
+func (p *Files) pauses() bool {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	return !p.failed.IsZero() && time.Since(p.failed) < payloadRetry
 }
 
 // write appends to the current file. It returns nil if the disk does not take the data now.
-func (p *payloadFiles) write(data []byte) *storedPayloads {
+func (p *Files) write(data []byte) *storedPayloads {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	stored, err := p.append(data)
@@ -152,7 +154,7 @@ func (p *payloadFiles) write(data []byte) *storedPayloads {
 	return stored
 }
 
-func (p *payloadFiles) append(data []byte) (*storedPayloads, error) {
+func (p *Files) append(data []byte) (*storedPayloads, error) {
 	defer diskio.Watch(p.stall, p.stalled)()
 	size := int64(len(data))
 	if p.granted < size {
@@ -185,7 +187,7 @@ func blockSums(data []byte) []uint32 {
 }
 
 // handOver queues what was added to a file for write-back, and starts flush unless it runs.
-func (p *payloadFiles) handOver(f *payloadFile, size int64) {
+func (p *Files) handOver(f *payloadFile, size int64) {
 	if size-f.handed < payloadWrite && size < payloadFileBytes {
 		return
 	}
@@ -199,7 +201,7 @@ func (p *payloadFiles) handOver(f *payloadFile, size int64) {
 
 // flush writes back the queued ranges. It does so in small steps, so that a long queue is not
 // mistaken for a stall. An error stops the node: the kernel may drop pages that it could not write.
-func (p *payloadFiles) flush() {
+func (p *Files) flush() {
 	step := func(file *os.File, offset, size int64) {
 		done := diskio.Watch(p.stall, p.stalled)
 		err := p.writeBack(file, offset, size)
@@ -224,14 +226,14 @@ func (p *payloadFiles) flush() {
 	}
 }
 
-func (p *payloadFiles) stalled() {
+func (p *Files) stalled() {
 	p.exit("cannot be written", fmt.Errorf("a write did not complete within %v: the disk is unresponsive", p.stall))
 }
 
 // exit stops the node with the status that asks for a restart.
-func (p *payloadFiles) exit(problem string, cause error) { p.fatal(p.restartError(problem, cause)) }
+func (p *Files) exit(problem string, cause error) { p.fatal(p.restartError(problem, cause)) }
 
-func (p *payloadFiles) restartError(problem string, cause error) error {
+func (p *Files) restartError(problem string, cause error) error {
 	return &fault.RestartError{Err: fmt.Errorf(
 		"a temporary payload file in %s %s: %w. Restart the node, which rebuilds the file from the snapshot and the log, and check the disk",
 		p.dir, problem, cause)}
@@ -247,7 +249,7 @@ func (f *payloadFile) unreadable(cause error) error {
 }
 
 // open makes a file and deletes its name.
-func (p *payloadFiles) open() (*os.File, error) {
+func (p *Files) open() (*os.File, error) {
 	p.opening.Lock()
 	defer p.opening.Unlock()
 	path := filepath.Join(p.dir, "payloads.tmp")
@@ -261,10 +263,10 @@ func (p *payloadFiles) open() (*os.File, error) {
 	return file, nil
 }
 
-// check returns why payloads cannot be written, such as an exceeded quota, or nil. It tests the
+// Check returns why payloads cannot be written, such as an exceeded quota, or nil. It tests the
 // disk itself after a failure, because Keep is not called while enqueues are refused. It may run
 // concurrently with Keep.
-func (p *payloadFiles) check() error {
+func (p *Files) Check() error {
 	if !p.unwritable.Load() {
 		return nil
 	}

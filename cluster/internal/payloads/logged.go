@@ -1,4 +1,4 @@
-package cluster
+package payloads
 
 import (
 	"bytes"
@@ -29,7 +29,7 @@ const (
 // loggedPayloads keeps large payloads where the log has already written them, and moves them to the
 // payload files later.
 type loggedPayloads struct {
-	files *payloadFiles
+	files *Files
 	// locate returns the file and offset of an entry's data, if the log store has them.
 	locate func(*raft.Log) (path string, offset int64, ok bool)
 	// allowed is false while disk space is low. The log's files must then be free to go.
@@ -49,20 +49,36 @@ type loggedPayloads struct {
 // span is a part of an entry's data.
 type span struct{ from, to int }
 
-// begin names the entry whose payloads may follow.
-func (l *loggedPayloads) begin(entry *raft.Log) { l.entry = entry }
+// Attach connects the store to the disk's space manager and to the log, before the first Keep.
+// hasRoom reports whether the disk can spare size bytes. locate returns the file and offset of an
+// entry's data, if the log store has them.
+func (p *Files) Attach(hasRoom func(size int64) bool, locate func(*raft.Log) (string, int64, bool)) {
+	p.hasRoom, p.logged.locate = hasRoom, locate
+}
 
-// end returns how many bytes of that entry are now referred to.
-func (l *loggedPayloads) end() (bytes int) {
+// Begin names the entry whose payloads may follow.
+func (p *Files) Begin(entry *raft.Log) { p.logged.entry = entry }
+
+// End returns how many bytes of that entry are now referred to.
+func (p *Files) End() (bytes int) {
+	l := &p.logged
 	bytes = l.bytes
 	l.entry, l.fields, l.bytes = nil, nil, 0
 	return bytes
 }
 
-// allow says whether disk space is ample. If it is not, all payloads move now.
-func (l *loggedPayloads) allow(ample bool) {
+// Allow says whether disk space is ample. If it is not, all payloads move now.
+func (p *Files) Allow(ample bool) {
+	l := &p.logged
 	if l.allowed.Swap(ample) != ample {
-		poke(l.wake)
+		l.poke()
+	}
+}
+
+func (l *loggedPayloads) poke() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -93,7 +109,7 @@ func (l *loggedPayloads) keep(payload []byte) *loggedPayload {
 	kept := &loggedPayload{due: time.Now().Add(loggedFor)}
 	kept.stored = &storedPayloads{file: l.segment, at: offset + int64(at), size: len(payload), sums: sums}
 	if l.waiting = append(l.waiting, kept); len(l.waiting) == 1 {
-		poke(l.wake)
+		l.poke()
 	}
 	return kept
 }
@@ -131,8 +147,9 @@ func largeFields(list []span, data []byte, message span, depth int) []span {
 	return list
 }
 
-// run copies payloads to the payload files when they are due, until ctx ends.
-func (l *loggedPayloads) run(ctx context.Context) {
+// Run copies payloads to the payload files when they are due, until ctx ends.
+func (p *Files) Run(ctx context.Context) {
+	l := &p.logged
 	for {
 		var again <-chan time.Time
 		if l.moveDue(ctx, time.Now()) {
@@ -188,7 +205,7 @@ func (p *loggedPayload) current() (stored *storedPayloads, freed bool) {
 }
 
 // move copies the payload to a payload file, and reports whether that succeeded.
-func (p *loggedPayload) move(files *payloadFiles, buffer *[]byte) bool {
+func (p *loggedPayload) move(files *Files, buffer *[]byte) bool {
 	old, _ := p.current()
 	*buffer = slices.Grow((*buffer)[:0], old.size)
 	data := (*buffer)[:old.size]

@@ -2,19 +2,26 @@ package cluster
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
+
+// minLoggedBytes is the size from which a payload is read from the log (docs/storage.md).
+const minLoggedBytes = 8 << 10
 
 // largeJobs are the payloads of jobs, by ID.
 type largeJobs map[fsm.JobID][]byte
@@ -23,7 +30,7 @@ type largeJobs map[fsm.JobID][]byte
 func (w *world) enqueueLarge() largeJobs {
 	w.t.Helper()
 	for _, n := range w.nodes {
-		w.until("the first check of the disk", n.machine.payloads.logged.allowed.Load)
+		w.until("the first check of the disk", func() bool { return n.machine.payloads.Status().Allowed })
 	}
 	random, e := rand.NewChaCha8([32]byte{}), &logv1.Enqueue{}
 	for _, size := range []int{minLoggedBytes, 100, 300 << 10, 20 << 10, 20 << 10} {
@@ -69,22 +76,13 @@ func (jobs largeJobs) check(t *testing.T, n *Node) {
 }
 
 // copied returns the bytes in the node's current payload file.
-func copied(n *Node) int64 {
-	files := n.machine.payloads
-	files.writing.Lock()
-	defer files.writing.Unlock()
-	if files.last == nil {
-		return 0
-	}
-	return files.last.size.Load()
-}
+func copied(n *Node) int64 { return n.machine.payloads.Status().FileBytes }
 
 // age makes the payloads that are in the log due, and waits until they have moved.
 func (w *world) age(n *Node) {
-	logged := &n.machine.payloads.logged
 	w.until("the payloads to move", func() bool {
-		logged.allow(false) // as a check of a nearly full disk does
-		return logged.oldest() == nil
+		n.machine.payloads.Allow(false) // as a check of a nearly full disk does
+		return !n.machine.payloads.Status().InLog
 	})
 }
 
@@ -155,20 +153,6 @@ func TestLoggedPayloadsMove(t *testing.T) {
 	jobs.check(t, n)
 }
 
-// TestLoggedPayloadsMoveWhenDue: on a disk with ample space, they move after loggedFor.
-func TestLoggedPayloadsMoveWhenDue(t *testing.T) {
-	w := newWorld(t, raftstore.WAL, 1, nil)
-	n, jobs := w.nodes[0], w.enqueueLarge()
-	w.close(n)
-	logged := &n.machine.payloads.logged
-	if !logged.moveDue(t.Context(), logged.oldest().due.Add(-time.Second)) || copied(n) != 0 {
-		t.Errorf("%d bytes were copied early", copied(n))
-	}
-	if logged.moveDue(t.Context(), time.Now().Add(loggedFor)) || copied(n) != jobs.bytes() || logged.segment != nil {
-		t.Errorf("%d of %d bytes were copied when due", copied(n), jobs.bytes())
-	}
-}
-
 // TestCorruptLoggedPayload: the node stops instead of serving it, and names the segment.
 func TestCorruptLoggedPayload(t *testing.T) {
 	var reason atomic.Pointer[error]
@@ -190,5 +174,57 @@ func TestLoggedPayloadsDelaySnapshots(t *testing.T) {
 	w.close(n)
 	if counted := int64(n.machine.logBytes); counted < jobs.bytes()/4 || counted > jobs.bytes()/3 {
 		t.Errorf("%d bytes of payloads count as %d", jobs.bytes(), counted)
+	}
+}
+
+// stops runs read and reports whether it panicked.
+func stops(read func()) (stopped bool) {
+	defer func() { stopped = recover() != nil }()
+	read()
+	return false
+}
+
+func enqueueBatch(payload []byte) *logv1.Batch {
+	enqueue := &logv1.Enqueue{Jobs: []*logv1.NewJob{{Kind: "k", Payload: payload}}}
+	return &logv1.Batch{Rules: fsm.Rules, NowMs: 1, MonotonicMs: 1, Leadership: 1,
+		Commands: []*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: enqueue}}}}
+}
+
+// TestCorruptPayloadInApply: a corrupt payload that a log entry reads is not blamed on the entry,
+// which would mean status 70.
+func TestCorruptPayloadInApply(t *testing.T) {
+	var reasons []error
+	m := newMachine(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, nil, func(err error) { reasons = append(reasons, err) })
+	dir := t.TempDir()
+	segment := func(index uint64) string { return filepath.Join(dir, fmt.Sprint(index)) }
+	m.payloads.Attach(func(int64) bool { return true }, func(entry *raft.Log) (string, int64, bool) {
+		return segment(entry.Index), 0, os.WriteFile(segment(entry.Index), entry.Data, 0o600) == nil
+	})
+	m.payloads.Allow(true)
+	apply := func(batch *logv1.Batch) {
+		data, err := proto.Marshal(batch)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Apply(&raft.Log{Index: m.applied() + 1, Term: 1, Type: raft.LogCommand, Data: data})
+	}
+	for range 4 {
+		apply(enqueueBatch(make([]byte, 1<<20)))
+	}
+	if err := os.Truncate(segment(1), 0); err != nil {
+		t.Fatal(err)
+	}
+	batch := enqueueBatch(nil)
+	batch.Commands = []*logv1.Command{
+		{Op: &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: 1}}}, {Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: 1}}},
+	}
+	apply(batch)
+	if len(reasons) == 0 {
+		t.Fatal("the node continues")
+	}
+	for _, reason := range reasons {
+		if fault.ExitCode(reason) != fault.ExitRestart {
+			t.Errorf("status %d for: %v", fault.ExitCode(reason), reason)
+		}
 	}
 }
