@@ -110,6 +110,10 @@ func (n *Node) backUp() (path string, err error) {
 	}
 	var now Captured
 	n.machine.mu.Lock()
+	if n.fault.Load() != nil { // The state may contain half of an entry.
+		n.machine.mu.Unlock()
+		return "", errBroken
+	}
 	now = captured(n.machine.state, n.machine.state.Snapshot())
 	n.machine.mu.Unlock()
 	file, err := os.OpenFile(filepath.Join(c.Dir, ".fairlane-backup-"+n.id+".new"), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)

@@ -51,7 +51,7 @@ func Recover(dir string, logger hclog.Logger) (_ Recovered, err error) {
 		return out, err
 	}
 	defer func() { err = errors.Join(err, stores.Close()) }()
-	r := &recovery{replica: newReplica(), survey: survey, nowMs: now.UnixMilli()}
+	r := &recovery{replica: newReplica(dir), survey: survey, nowMs: now.UnixMilli()}
 	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(survey.NodeID), Address: r.address()}}}
 	_, wire := raft.NewInmemTransport(alone.Servers[0].Address)
 	settings := raft.DefaultConfig()

@@ -8,10 +8,10 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/logentry"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -57,7 +57,7 @@ func Look(dir string) (_ Survey, err error) {
 		return s, err
 	}
 	s.ConfigurationIndex, s.LastTerm = configuration, lastTerm
-	state, err := stateOf(o)
+	state, err := stateOf(dir, o)
 	if err != nil {
 		return s, err
 	}
@@ -84,8 +84,8 @@ func recordOf(state *fsm.Machine, id string) *logv1.SetNode {
 }
 
 // stateOf a node with its whole log: entries at its end may never have been committed.
-func stateOf(o *raftstore.Offline) (_ *fsm.Machine, err error) {
-	replay := newReplica()
+func stateOf(dir string, o *raftstore.Offline) (_ *fsm.Machine, err error) {
+	replay := newReplica(dir)
 	snapshot, err := o.OpenSnapshot()
 	if err != nil {
 		return nil, err
@@ -104,28 +104,21 @@ func stateOf(o *raftstore.Offline) (_ *fsm.Machine, err error) {
 
 // replica is a machine that nobody serves. The first error stays.
 type replica struct {
+	dir   string
 	state *fsm.Machine
 	err   error
 }
 
-func newReplica() *replica { return &replica{state: fsm.New()} }
+func newReplica(dir string) *replica { return &replica{dir: dir, state: fsm.New()} }
 
 // Apply implements raft.FSM.
 func (r *replica) Apply(log *raft.Log) any {
 	if r.err != nil || log.Type != raft.LogCommand {
 		return nil
 	}
-	defer func() {
-		if cause := recover(); cause != nil {
-			r.err = fmt.Errorf("cluster: log entry %d cannot be applied by this version of fairlane: %v", log.Index, cause)
-		}
-	}()
-	batch := &logv1.Batch{}
-	if err := proto.Unmarshal(log.Data, batch); err != nil {
-		r.err = fmt.Errorf("cluster: log entry %d cannot be read: %w", log.Index, err)
-		return nil
+	if _, _, err := logentry.Apply(r.state, r.dir, log.Index, log.Data); err != nil {
+		r.err = fmt.Errorf("cluster: %w", err)
 	}
-	r.state.Apply(log.Index, batch)
 	return nil
 }
 

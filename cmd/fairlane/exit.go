@@ -24,6 +24,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/logentry"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -133,6 +134,7 @@ func (a *app) report(err error) {
 		fmt.Fprintf(a.err, "%s\n", terminal.JSON(text))
 		return
 	}
+	fmt.Fprint(a.err, d.Stack)
 	text := d.Message
 	if !strings.HasPrefix(text, "fairlane ") && !strings.HasPrefix(text, "fairlane: ") { // else it names the verb, or is the SDK's
 		text = "fairlane: " + text
@@ -149,6 +151,7 @@ type description struct {
 	Reason   string            `json:"reason,omitempty"`
 	Code     string            `json:"code,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+	Stack    string            `json:"stack,omitempty"` // of a panic in the state machine
 	ExitCode int               `json:"exit_code"`
 }
 
@@ -164,6 +167,9 @@ func describe(err error) description {
 		return d
 	}
 	d.Message = err.Error()
+	if bug, ok := errors.AsType[*logentry.PanicError](err); ok {
+		d.Stack = bug.Stack
+	}
 	var sdk *fairlane.Error
 	if errors.As(err, &sdk) {
 		if sdk.Message != "" {

@@ -54,6 +54,7 @@ var rules = map[string]rule{
 	"internal/fsmcost":    {ours: []string{"fsm", "internal/history", logGen}},
 	"internal/headroom":   {ours: []string{logGen}},
 	"internal/history":    {ours: []string{"fsm", logGen}},
+	"internal/logentry":   {ours: []string{"fsm", logGen}},
 	"internal/options":    {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
 	"internal/replaylog":  {ours: []string{"fsm", logGen}},
 }

@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"io"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/logentry"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -68,7 +67,7 @@ func Replay(path string, v Visitor) (s Summary, err error) {
 		if err != nil {
 			return s, err
 		}
-		b, out, err := apply(m, e)
+		b, out, err := logentry.Apply(m, "", e.Index, e.Batch)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", path, err)
 		}
@@ -90,20 +89,6 @@ func Replay(path string, v Visitor) (s Summary, err error) {
 		return s, &MismatchError{Index: s.To, Got: s.Digest, Want: s.Recorded}
 	}
 	return s, nil
-}
-
-// apply one entry. A panic is a batch of a later version, or a broken invariant: an error here, where no node has to end.
-func apply(m *fsm.Machine, e Entry) (b *logv1.Batch, out fsm.Outcome, err error) {
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("log entry %d cannot be applied by this version of fairlane: %v", e.Index, cause)
-		}
-	}()
-	b = &logv1.Batch{}
-	if err := proto.Unmarshal(e.Batch, b); err != nil {
-		return nil, out, fmt.Errorf("log entry %d cannot be read: %w", e.Index, err)
-	}
-	return b, m.Apply(e.Index, b), nil
 }
 
 // PublicEvent is an event as the API shows it, made from the replay alone.
