@@ -16,6 +16,7 @@ import (
 
 // testedElsewhere are the guides whose examples need more than a shell.
 var testedElsewhere = []string{
+	"../docs/howto/apply-panic.md",     // TestApplyPanicGuide
 	"../docs/howto/dashboard.md",       // a browser test in ui/test
 	"../docs/howto/django.md",          // sdk/python/tests/test_django.py
 	"../docs/howto/flask.md",           // sdk/python/tests/test_frameworks.py

@@ -17,8 +17,8 @@ import (
 )
 
 func newOfflineCmd(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "offline", Short: "Inspect, verify or recover a stopped node's data directory"}
-	cmd.AddCommand(newOfflineInspectCmd(a), newOfflineVerifyCmd(a), newOfflineRecoverCmd(a))
+	cmd := &cobra.Command{Use: "offline", Short: "Inspect, verify, back up or recover a stopped node's data directory"}
+	cmd.AddCommand(newOfflineInspectCmd(a), newOfflineVerifyCmd(a), newOfflineBackupCmd(a), newOfflineRecoverCmd(a))
 	return cmd
 }
 

@@ -29,9 +29,9 @@ two such copies already exist. A running node that has to exit because of corrup
 and repairs itself at the next start.
 
 The exit status tells a supervisor whether to restart the node. Status 70 means that the node was
-removed, or that its data is corrupt or was written by a newer version. Status 78 means that the
-configuration is invalid or refers to a file that this user cannot read or write. Both need an
-operator. After any other status, restart the node.`,
+removed, that its data is corrupt or was written by a newer version, or that applying a log entry
+panicked. Status 78 means that the configuration is invalid or refers to a file that this user cannot
+read or write. Both need an operator. After any other status, restart the node.`,
 		Example: `  fairlane server --data /var/lib/fairlane --bootstrap
   fairlane server --data /var/lib/fairlane --listen 10.0.0.12:7171 --raft 10.0.0.12:7172 --join 10.0.0.11:7171 --insecure-listen`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return serverpkg.Run(cmd, a.serverHost(), *f) },
