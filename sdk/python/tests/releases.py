@@ -39,7 +39,7 @@ def _follow_moves(tests: Path) -> None:
 
 def check_out(release: str, directory: Path) -> Path:
     """Write a release's SDK folder with today's package in it, and return that folder."""
-    archive = subprocess.check_output(["git", "archive", release, "sdk/python", "README.md", "docs"], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", release, "sdk", "README.md", "docs"], cwd=ROOT)
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
     shutil.copy(ROOT / "LICENSE", directory)
     sdk = directory / "sdk/python"
