@@ -42,6 +42,8 @@ function assemble(top: string, release: string): string {
     .split("\n")
     .filter((name) => ["README.md", "examples", "fixtures", "test"].includes(name));
   execFileSync("tar", ["-x", "-C", home], { input: git("archive", `${release}:sdk/js`, ...programs) });
+  if (git("ls-tree", release, "sdk/fakes").length)
+    execFileSync("tar", ["-x", "-C", top], { input: git("archive", release, "sdk/fakes") });
   const tools = "fixtures/node_modules"; // a test installs them if these are missing or different
   if (programs.includes("fixtures") && existsSync(join(root, tools)))
     cpSync(join(root, tools), join(home, tools), { recursive: true, verbatimSymlinks: true });
