@@ -1,30 +1,21 @@
 package rpc
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"net/http"
-	"net/http/httptrace"
 	"strconv"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
-	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
-	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -142,320 +133,53 @@ func (c *call[Req, Resp]) described() protoreflect.MethodDescriptor { return met
 
 func (c *call[Req, Resp]) handler(s *server, options ...connect.HandlerOption) http.Handler {
 	every := connect.NewUnaryHandlerSimple(c.path(), func(ctx context.Context, r *Req) (*Resp, error) { return c.serve(ctx, s, r) }, options...)
-	if c.paced {
+	switch {
+	case c.paced:
 		return s.pacedHandler(every)
+	case c.command != nil:
+		return c.untyped().plainHandler(s, every)
 	}
-	if c.command == nil {
-		return every
-	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if s.lead.IsLeader() && isPlain(r) {
-			c.servePlain(s, w, r)
-			return
-		}
-		every.ServeHTTP(w, r)
-	})
-}
-
-// plainCodecs by the content type that calls name.
-var plainCodecs = map[string]interface {
-	connect.Codec
-	MarshalAppend(dst []byte, message any) ([]byte, error)
-}{"application/proto": codec.Binary{}, "application/json": codec.JSON{Subtype: "json"}}
-
-// isPlain tells whether a request for a logged call is one that the leader gets by the thousand: a message, and no header that asks for
-// more. The gate has looked at those that every request may have.
-func isPlain(r *http.Request) bool {
-	kind, shown := r.Header["Content-Type"], r.Header["Authorization"]
-	return r.Method == http.MethodPost && len(kind) == 1 && plainCodecs[kind[0]] != nil && r.Header[gate.StrictHeader] == nil &&
-		r.Header[forwardedHeader] == nil && (len(shown) == 0 || strings.HasPrefix(shown[0], "Bearer "))
-}
-
-// bodies of plain calls and of their answers, to be used again.
-var bodies = sync.Pool{New: func() any { return new(bytes.Buffer) }}
-
-// maxBodyKept is the largest buffer that is reused. One that grew to hold the largest command fits.
-const maxBodyKept = 4 * maxCommandBytes
-
-// maxUnchunked is the size up to which net/http sets the length of a response itself.
-const maxUnchunked = 2 << 10
-
-func keepBody(body *bytes.Buffer) {
-	if body.Cap() <= maxBodyKept {
-		body.Reset()
-		bodies.Put(body)
-	}
-}
-
-// servePlain answers as Connect would, with half of the work.
-func (c *call[Req, Resp]) servePlain(s *server, w http.ResponseWriter, r *http.Request) {
-	kind := r.Header["Content-Type"]
-	format := plainCodecs[kind[0]]
-	resp, err := c.plain(s, r, format)
-	err = s.failure(err)
-	s.refusals.Count(r.Header, resp, err)
-	if err != nil {
-		_ = s.writer.Write(w, r, err)
-		return
-	}
-	body := bodies.Get().(*bytes.Buffer)
-	defer keepBody(body)
-	out, err := format.MarshalAppend(body.AvailableBuffer(), resp)
-	if err != nil {
-		_ = s.writer.Write(w, r, s.internal("writing a response", err))
-		return
-	}
-	w.Header()["Content-Type"] = kind
-	if len(out) > maxUnchunked {
-		w.Header()["Content-Length"] = []string{strconv.Itoa(len(out))}
-	}
-	_, _ = w.Write(out) // an error means that the caller has gone
-}
-
-// plain reads a request and runs it.
-func (c *call[Req, Resp]) plain(s *server, r *http.Request, format connect.Codec) (resp *Resp, err error) {
-	ctx := r.Context()
-	defer func() {
-		if cause := recover(); cause != nil {
-			if abort, ok := cause.(error); ok && errors.Is(abort, http.ErrAbortHandler) {
-				panic(cause)
-			}
-			err = s.recovered(ctx, connect.Spec{Procedure: c.path()}, r.Header, cause)
-		}
-	}()
-	if ms := r.Header.Get("Connect-Timeout-Ms"); ms != "" {
-		n, _ := strconv.ParseInt(ms, 10, 64) // the gate has seen that it is a number
-		bound, cancel := context.WithTimeout(ctx, time.Duration(n)*time.Millisecond)
-		defer cancel()
-		ctx = bound
-	}
-	body := bodies.Get().(*bytes.Buffer)
-	if _, err := body.ReadFrom(r.Body); err != nil {
-		return nil, err
-	}
-	req := new(Req)
-	message := any(req).(proto.Message)
-	_ = format.Unmarshal(body.Bytes(), message) // an error is left in the message
-	keepBody(body)                              // the call may wait for long
-	if why, found := codec.Unreadable(message); found {
-		return nil, codec.DecodeError(why, codec.MethodName(c.path()))
-	}
-	if waitOf(req) <= 0 {
-		resp, err = c.serve(ctx, s, req)
-		return resp, asTold(ctx, err)
-	}
-	bound, stop := auth.WhileAllowed(ctx)
-	defer stop()
-	resp, err = c.serve(bound, s, req)
-	return resp, asTold(ctx, auth.WhyEnded(bound, err))
+	return every
 }
 
 // serve a call at the node that was asked.
 func (c *call[Req, Resp]) serve(ctx context.Context, s *server, r *Req) (*Resp, error) {
-	if c.check != nil {
-		if err := c.check(r); err != nil {
-			return nil, err
-		}
-	}
-	limitWait(ctx, r)
-	if c.forward == nil {
-		return c.answer(ctx, s, r, c.run)
-	}
-	if c.look != nil {
-		pace.From(ctx).Pause() // of a paced read that makes this call: it waits for the leader now
-		least, asked, err := leastIndex(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if (c.own || asked) && s.node.CaughtUp() {
-			s.awaitIndex(ctx, least)
-			return c.fromOwnState(ctx, s, r)
-		}
-	}
-	return c.atLeader(ctx, s, r)
+	out, err := c.untyped().serve(ctx, s, r)
+	resp, _ := out.(*Resp) // nil with most errors
+	return resp, err
 }
 
-// answer a call on this node by run or look, with what of it the caller sees.
-func (c *call[Req, Resp]) answer(ctx context.Context, s *server, r *Req, by func(*server, context.Context, *Req) (*Resp, error)) (*Resp, error) {
-	resp, err := by(s, ctx, r)
+func (c *call[Req, Resp]) untyped() unary {
+	return unary{typedSteps: c, forwards: c.forward != nil, looks: c.look != nil, own: c.own, deposes: c.deposes}
+}
+
+// The methods of typedSteps.
+
+func (c *call[Req, Resp]) newRequest() proto.Message { return any(new(Req)).(proto.Message) }
+
+func (c *call[Req, Resp]) validate(r any) error {
+	if c.check == nil {
+		return nil
+	}
+	return c.check(r.(*Req))
+}
+
+func (c *call[Req, Resp]) runHere(ctx context.Context, s *server, r any) (any, error) {
+	resp, err := c.run(s, ctx, r.(*Req))
 	return show(ctx, s, resp), err
 }
 
-// indexHeader of a read names a log index that the caller has seen. Then the node that was asked answers from its own state, once that
-// holds this entry, as it does with lists anyway: the read needs no leader, and the caller never sees what was before.
-const indexHeader = "Fairlane-Index"
-
-// leastIndex that a read must see; asked: the caller gave one.
-func leastIndex(ctx context.Context) (least uint64, asked bool, err error) {
-	info, ok := connect.CallInfoForHandlerContext(ctx)
-	if !ok || len(info.RequestHeader()[indexHeader]) == 0 {
-		return 0, false, nil
-	}
-	value := info.RequestHeader().Get(indexHeader)
-	least, err = strconv.ParseUint(value, 10, 64)
-	var f fields
-	f.check(err == nil, "header "+indexHeader, strconv.Quote(rpcerr.Shorten(value)), "specify the index from an earlier response, or 0")
-	return least, true, f.result()
+func (c *call[Req, Resp]) lookHere(ctx context.Context, s *server, r any) (any, error) {
+	resp, err := c.look(s, ctx, r.(*Req))
+	return show(ctx, s, resp), err
 }
 
-// indexWait for an entry that the caller has seen elsewhere. Followers hear of a commit within a tenth of a second. It may never come, when
-// the node is cut off: then the answer says itself how old it is.
-const indexWait = time.Second
-
-func (s *server) awaitIndex(ctx context.Context, least uint64) {
-	if least == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, indexWait)
-	defer cancel()
-	_ = s.node.WaitApplied(ctx, least)
+func (c *call[Req, Resp]) forwardTo(ctx context.Context, leader *peer, r any) (any, error) {
+	return c.forward(leader, ctx, r.(*Req))
 }
 
-// fromOwnState repeats a read that misses something on a state that holds everything that was decided before the call: the
-// thing may have been made a moment ago at another node.
-func (c *call[Req, Resp]) fromOwnState(ctx context.Context, s *server, r *Req) (*Resp, error) {
-	resp, err := c.answer(ctx, s, r, c.look)
-	if !missesSomething(err) {
-		return resp, err
-	}
-	if err := s.known(ctx); err != nil {
-		return nil, err
-	}
-	return c.answer(ctx, s, r, c.look)
-}
-
-// missesSomething tells whether a read says that something does not exist.
-func missesSomething(err error) bool {
-	if err == nil {
-		return false
-	}
-	reason, _, _ := rpcerr.ReasonOf(err)
-	return connect.CodeOf(err) == connect.CodeNotFound || reason == rpcerr.UnknownLane
-}
-
-// outcome says what a failed attempt at the leader may have done.
-type outcome int
-
-const (
-	answered    outcome = iota // the response or error is final
-	notExecuted                // the request reached no leader, or is harmless to repeat
-	lost                       // the request was sent, and no response arrived
-)
-
-// atLeader runs a call here when this node leads, else at the leader. While no node leads the call is held, at most
-// leaderWait. An attempt with an unknown outcome is retried only if the cluster deduplicates the request.
-func (c *call[Req, Resp]) atLeader(ctx context.Context, s *server, r *Req) (*Resp, error) {
-	began, wait := time.Now(), waitOf(r)
-	var last error
-	var held time.Time
-	unknown := false
-	for {
-		changed := s.lead.NextLeaderChange()
-		resp, result, err := c.attempt(ctx, s, r)
-		unknown = unknown || result == lost
-		switch {
-		case result == answered && (err == nil || !unknown):
-			return resp, err
-		case result == answered, result == lost && !isDeduplicated(r):
-			// An error of the retry, such as BUSY, says nothing about the lost attempt.
-			return nil, lostResponse()
-		case err != nil:
-			last = err
-		}
-		if held.IsZero() { // a long poll's time at the previous leader does not count
-			held = began.Add(min(wait, time.Since(began)))
-		}
-		if err := s.awaitLeader(ctx, changed, held, last); err != nil {
-			if unknown {
-				return nil, lostResponse()
-			}
-			return nil, err
-		}
-		switch {
-		case wait > 0 && unknown: // the lease of a job that the lost claim got is already running
-			setWait(r, 0)
-		case wait > 0: // the attempts that came to nothing have used some of it
-			setWait(r, max(0, wait-time.Since(began)))
-		}
-	}
-}
-
-func lostResponse() error {
-	return rpcerr.New(rpcerr.UnknownOutcome, "why", "the connection to the leader was lost before it responded")
-}
-
-// isDeduplicated reports whether a second copy of the request gets the response to the first.
-func isDeduplicated(request any) bool {
-	switch r := request.(type) {
-	case interface{ GetRepeat() *v1.Repeat }:
-		return r.GetRepeat().GetNumber() != 0
-	case *v1.ClaimRequest:
-		return r.GetNumber() != 0
-	case *v1.FinishRequest:
-		return r.GetNumber() != 0
-	case *v1.ReleaseRequest:
-		return r.GetNumber() != 0
-	case *v1.OpenSessionRequest:
-		return r.GetNonce() != 0
-	case *v1.RegisterRequest:
-		return r.GetNonce() != 0
-	}
-	return false
-}
-
-// attempt makes one attempt.
-func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp, outcome, error) {
-	if s.lead.IsLeader() {
-		resp, err := c.answer(ctx, s, r, c.run)
-		if errors.Is(err, cluster.ErrNotLeader) {
-			return nil, notExecuted, err
-		}
-		return resp, answered, s.failure(err)
-	}
-	leader := s.leaderPeer()
-	if leader == nil || wasForwarded(ctx) {
-		return nil, notExecuted, nil
-	}
-	if err := s.checkForwardable(r); err != nil {
-		return nil, answered, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
-	defer cancel()
-	repeatable := c.repeatable != nil && c.repeatable(r)
-	if repeatable || !c.deposes {
-		defer context.AfterFunc(leader.gone, cancel)()
-	}
-
-	var sent atomic.Bool
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
-	resp, err := c.forward(leader, traced, r)
-	switch {
-	case err == nil:
-		s.nameLeader(ctx)
-		return resp, answered, nil
-	case connect.IsWireError(err):
-		if reason, _, _ := rpcerr.ReasonOf(err); reason == rpcerr.NotLeader || reason == rpcerr.ShuttingDown {
-			return nil, notExecuted, err
-		}
-		s.nameLeader(ctx)
-		return nil, answered, err
-	case !sent.Load() || repeatable:
-		return nil, notExecuted, err
-	}
-	return nil, lost, err
-}
-
-// waitOf a request is how long the leader may hold it: its field wait_ms.
-func waitOf(r any) time.Duration {
-	if waits, ok := r.(interface{ GetWaitMs() int64 }); ok {
-		return time.Duration(waits.GetWaitMs()) * time.Millisecond
-	}
-	return 0
-}
-
-func setWait(r any, wait time.Duration) {
-	message := r.(proto.Message).ProtoReflect()
-	message.Set(message.Descriptor().Fields().ByName("wait_ms"), protoreflect.ValueOfInt64(wait.Milliseconds()))
+func (c *call[Req, Resp]) isRepeatable(r any) bool {
+	return c.repeatable != nil && c.repeatable(r.(*Req))
 }
 
 // propose the command of a logged call on this node, which leads.

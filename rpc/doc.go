@@ -6,7 +6,7 @@
 // method, content type and size: internal/gate), the codec (unknown JSON fields and broken messages
 // become errors with a code: internal/codec, checks.go) and the validation of its fields
 // (fields.go). Then it is answered in one of the ways of
-// call.go. Most calls become a command of the log: the leader proposes it; any other node sends the call, not the command,
+// call.go, by unary.go. Most calls become a command of the log: the leader proposes it; any other node sends the call, not the command,
 // to the leader, once. The response is made of the stored result alone, and messages are marshalled deterministically, so a
 // repeated call gets the same bytes from whichever node leads then.
 //

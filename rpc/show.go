@@ -13,7 +13,7 @@ import (
 )
 
 // What a caller sees of the jobs of others is decided in two places. Package access cuts what is hidden out of each response and each message of a stream:
-// call.answer, shownStream and sse see to that, so no handler can forget it. What cannot be cut out afterwards, such as which jobs match a filter, a
+// call.runHere, call.lookHere, shownStream and sse see to that, so no handler can forget it. What cannot be cut out afterwards, such as which jobs match a filter, a
 // handler decides with the functions below.
 
 // show gives what the caller sees of a message that this node made.
@@ -51,7 +51,7 @@ func (c *shownStream) Send(message any) error {
 // shows is the interceptor that puts a shownStream around each stream.
 type shows struct{ server *server }
 
-func (shows) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc { return next } // see call.answer
+func (shows) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc { return next } // see call.runHere
 
 func (shows) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
