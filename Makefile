@@ -43,15 +43,18 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## the binary, bin/fairlane
-	$(GO) build -o $(BIN)/fairlane ./cmd/fairlane
+	@echo 'Compiling bin/fairlane. The first build lists about 500 packages and takes a few minutes on two cores.'
+	$(GO) build -v -o $(BIN)/fairlane ./cmd/fairlane
 
 release: build ## what users install, into bin/release: binaries, Debian packages, the SDKs, the chart, notices and checksums
 	rm -rf $(BIN)/release
 	GO=$(GO) deploy/release.sh $(BIN)/release
 
 # Many tests wait more than they compute, so more packages run concurrently than there are cores.
-test: ## the short tests of every package; needs only Go
-	$(TEST) -short -p 4 -timeout 10m $(TEST_FLAGS) ./...
+# Building first keeps the tests that need a server from compiling the same packages concurrently.
+# make lint includes go vet.
+test: build ## the short tests of every package; needs only Go
+	FAIRLANE_BINARY=$(BIN)/fairlane $(TEST) -short -vet=off -p 4 -timeout 10m $(TEST_FLAGS) ./...
 
 test-all: ## everything: .ci/run, make soak, and a check that no test was left out
 	.ci/run
