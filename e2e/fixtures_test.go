@@ -30,8 +30,9 @@ var (
 
 const fixtureDeadline = 2 * time.Minute
 
-// The format versions that introduced API keys, and limits, dependencies and quotas.
-const keysFormat, flowFormat = 7, 8
+// The format versions that introduced API keys; limits, dependencies and quotas; and checkpoints
+// and callbacks.
+const keysFormat, flowFormat, resumeFormat = 7, 8, 9
 
 // fixtureParts name the two halves of a fixture's content: one is in its snapshot, and the other
 // is only in the log after the snapshot.
@@ -97,6 +98,7 @@ func TestReleasedDataOpens(t *testing.T) {
 				f.checkResponses()
 				f.checkKeys()
 				f.checkWorkContinues()
+				f.checkResumes()
 			})
 		}
 	}

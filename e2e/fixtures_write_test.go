@@ -147,6 +147,9 @@ func (f *fixture) fill(part string) {
 	add("member", fmt.Sprintf(flow+`{"batch":%d,"after":[%d]}`, batch, limited))
 	call(fmt.Sprintf(`DependencyService/SealBatch {"id":%d}`, batch))
 	call(fmt.Sprintf(`JobControlService/UpdateJob {"id":%d,"update":{"priority":4}}`, limited))
+	if f.format >= resumeFormat {
+		f.fillResumable(part)
+	}
 }
 
 func (f *fixture) recordResponses() {
@@ -168,6 +171,11 @@ func (f *fixture) recordResponses() {
 	}
 	if f.format >= flowFormat {
 		calls = append(calls, `LimitService/GetLimit {"name":"PART_api"}`, `UserService/ListUsers {}`)
+	}
+	if f.format >= resumeFormat {
+		for _, part := range fixtureParts {
+			calls = append(calls, fmt.Sprintf(`ResumeService/ListCheckpoints {"id":%d,"values":true}`, f.record.Jobs[part+"/suspended"]))
+		}
 	}
 	for _, id := range f.record.Jobs {
 		calls = append(calls, fmt.Sprintf(`JobService/Get {"id":%d}`, id))

@@ -26,7 +26,8 @@ var outdatedClientTests = map[string]map[string]string{
 		"TestProducerBounds":       "it counts requests, and a job that is too large is now refused without one",
 		"TestWaitEnds":             "it counts requests, and a silent stream is now reopened after 45 s",
 	},
-	"246fb86": {},
+	"246fb86":  {},
+	"825fa3e3": {},
 }
 
 // TestReleasedClientTests runs the tests and examples of each release against today's Go SDK.

@@ -25,7 +25,7 @@ const (
 
 // releases maps each release whose data and nodes this version must work with to its newest format
 // version.
-var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 8}
+var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 8, "825fa3e3": 9}
 
 // risenRules are those of this version.
 const risenRules = 9
@@ -56,7 +56,11 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	ticking := startTicking(ctx, t, cluster)
 	kinds := startKinds(ctx, t, cluster)
 	var pipelines *upgradePipelines
-	if releases[commit] >= batchRules {
+	var resumes *upgradeResumes
+	switch {
+	case releases[commit] >= resumeFormat:
+		resumes = startUpgradeResumes(ctx, t, cluster)
+	case releases[commit] >= batchRules:
 		pipelines = startUpgradePipelines(ctx, t, cluster)
 	}
 	for _, step := range []struct {
@@ -82,6 +86,9 @@ func upgradeRolling(t *testing.T, commit, store string) {
 		if pipelines != nil && step.node == 2 && step.to == "" { // once as the leader, and once as a follower
 			pipelines.checkRefused(ctx, t, node)
 		}
+		if resumes != nil {
+			resumes.advance(ctx, t)
+		}
 		// With the last node the rules may have risen already.
 		if _, status, err := cluster.Leader(ctx); err != nil || step.node != 1 && status.GetClusterRules() > releases[commit] {
 			t.Errorf("rules %d in a mixed cluster: %v", status.GetClusterRules(), err)
@@ -101,6 +108,9 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	kinds(t)
 	if pipelines != nil {
 		pipelines.checkEndings(ctx, t)
+	}
+	if resumes != nil {
+		resumes.checkEndings(ctx, t)
 	}
 	letInByKey(ctx, t, jobs, former)
 	stop()
@@ -122,8 +132,9 @@ func checkVersionsShown(ctx context.Context, t *testing.T, cluster *harness.Clus
 		})
 		for _, n := range report.GetNodes() {
 			s := n.GetStatus()
-			upgraded := s.GetRules() == risenRules
-			if (s.GetVersion() == buildinfo.Version) != upgraded || (s.GetRevision() != "") != upgraded {
+			versioned := s.GetRules() >= resumeFormat // earlier releases report one version, and no commit
+			if (s.GetVersion() != "0.1.0-dev") != versioned || (s.GetRevision() != "") != versioned ||
+				s.GetRules() == risenRules && s.GetVersion() != buildinfo.Version {
 				t.Errorf("node %d reports version %q and commit %q for a node of format %d", asked.Number, s.GetVersion(), s.GetRevision(), s.GetRules())
 			}
 		}
