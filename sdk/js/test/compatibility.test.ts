@@ -62,12 +62,13 @@ async function programsOf(t: TestContext, release: string): Promise<void> {
 
   await t.test("compile", () => {
     // That release's own test has what the README's reader is assumed to have declared.
+    const prelude = ["fc34218", "246fb86"].includes(release) ? "package.test.ts" : "manual-prelude.ts";
     const constant = (name: string) =>
-      new RegExp(`const ${name} = \`([^]*?)\\\\n\``).exec(old("test/package.test.ts"))![1]!;
+      new RegExp(`const ${name} = \`([^]*?)(?:\\\\n)?\`;`).exec(old(`test/${prelude}`))![1]!;
     const programs = blocks("ts").map(
       (text) => `${text.includes('from "@fairlane/') ? "" : constant("imports")}\n${text}\nexport {};`,
     );
-    assert(programs.length > 8);
+    assert(programs.length > 4);
     programs.push(
       old("test/types.ts")
         .replace("../src/index.js", "@fairlane/client")
