@@ -72,7 +72,7 @@ func handleOf(m *machine, err error) (*Machine, error) {
 //
 //go:noinline
 func (m *Machine) Apply(index uint64, b *logv1.Batch) Outcome {
-	return m.impl.(*machine).Apply(index, b)
+	return m.impl.(*machine).apply(index, b, true)
 }
 
 // Follow is Apply without Outcome.Ready and Outcome.Reoffer, which only the leader needs, to wake
@@ -80,7 +80,7 @@ func (m *Machine) Apply(index uint64, b *logv1.Batch) Outcome {
 //
 //go:noinline
 func (m *Machine) Follow(index uint64, b *logv1.Batch) Outcome {
-	return m.impl.(*machine).Follow(index, b)
+	return m.impl.(*machine).apply(index, b, false)
 }
 
 // Reuse lets the next entry reuse the memory of an outcome's events, which nobody may read

@@ -4,20 +4,12 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// Apply runs one batch: the clocks; heartbeats, output, finishes and releases; due timers; then the other commands in order, the claim part of a
-// finish at its place.
-func (m *machine) Apply(index uint64, b *logv1.Batch) Outcome {
+// apply runs one batch: the clocks; heartbeats, output, finishes and releases; due timers; then the
+// other commands in order, the claim part of a finish at its place. handsOut distinguishes Apply from
+// Follow, which call it directly because each further call would copy the large Outcome.
+func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 	m.checkKnown(index, b)
-	m.batch.handsOut = true
-	return m.apply(index, b)
-}
-
-func (m *machine) Follow(index uint64, b *logv1.Batch) Outcome {
-	m.checkKnown(index, b)
-	return m.apply(index, b)
-}
-
-func (m *machine) apply(index uint64, b *logv1.Batch) Outcome {
+	m.batch.handsOut = handsOut
 	m.batch.out, m.batch.rules, m.batch.commands = Outcome{Index: index, Epoch: m.epoch}, b.GetRules(), b.GetCommands()
 	m.index = index
 	if before := m.rules; b.GetRules() > before {

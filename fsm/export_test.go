@@ -54,3 +54,6 @@ func (handle *Machine) StoppedByHolds(jobs []*logv1.Job) (stopped []JobID) {
 	}
 	return stopped
 }
+
+// Apply is Machine.Apply for the tests that look inside the machine.
+func (m *machine) Apply(index uint64, b *logv1.Batch) Outcome { return m.apply(index, b, true) }
