@@ -20,6 +20,8 @@ LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/golangci-lint
 BUF  := $(if $(shell command -v npx),npx --yes @bufbuild/buf@$(BUF_VERSION),$(GO) run github.com/bufbuild/buf/cmd/buf@v$(BUF_VERSION))
 
 TEST := GO=$(GO) .ci/gotest
+# With fewer garbage collections the compiler is faster, and needs about 1.2 GB for the largest package.
+QUICK := -toolexec 'env GOGC=400'
 
 DEMO_FLAGS  ?=
 DEV_FLAGS   ?=
@@ -43,8 +45,8 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## the binary, bin/fairlane
-	@echo 'Compiling bin/fairlane. The first build lists about 500 packages and takes a few minutes on two cores.'
-	$(GO) build -v -o $(BIN)/fairlane ./cmd/fairlane
+	@echo 'Compiling bin/fairlane. The first build lists over 400 packages and takes a few minutes on two cores.'
+	$(GO) build -v $(QUICK) -o $(BIN)/fairlane ./cmd/fairlane
 
 release: build ## what users install, into bin/release: binaries, Debian packages, the SDKs, the chart, notices and checksums
 	rm -rf $(BIN)/release
@@ -54,7 +56,7 @@ release: build ## what users install, into bin/release: binaries, Debian package
 # Building first keeps the tests that need a server from compiling the same packages concurrently.
 # make lint includes go vet.
 test: build ## the short tests of every package; needs only Go
-	FAIRLANE_BINARY=$(BIN)/fairlane $(TEST) -short -vet=off -p 4 -timeout 10m $(TEST_FLAGS) ./...
+	FAIRLANE_BINARY=$(BIN)/fairlane $(TEST) -short -vet=off $(QUICK) -p 4 -timeout 10m $(TEST_FLAGS) ./...
 
 test-all: ## everything: .ci/run, make soak, and a check that no test was left out
 	.ci/run
