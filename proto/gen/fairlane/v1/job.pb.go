@@ -1408,7 +1408,8 @@ type Job struct {
 	Checkpoints uint32 `protobuf:"varint,48,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	// checkpoint_owner is the latest retry in the job's place that started without checkpoints. If it is
 	// 0, the owner is the job's origin, or the job itself. The owner and a step's name identify the step
-	// across attempts and manual retries.
+	// across attempts and manual retries. In a claim, a random offset is added for jobs that were enqueued
+	// under format version 10 or later, so that this also holds across clusters.
 	CheckpointOwner uint64 `protobuf:"varint,49,opt,name=checkpoint_owner,json=checkpointOwner,proto3" json:"checkpoint_owner,omitempty"`
 	// children is set for a job that has enqueued a child.
 	Children *Children `protobuf:"bytes,50,opt,name=children,proto3" json:"children,omitempty"`
@@ -1418,8 +1419,10 @@ type Job struct {
 	FailedChild uint64 `protobuf:"varint,52,opt,name=failed_child,json=failedChild,proto3" json:"failed_child,omitempty"`
 	// total_cost is the sum of the costs that the job's attempts reported. It is unset if none did.
 	// attempt_costs has the latest 32 of them, by attempt number.
-	TotalCost     *int64          `protobuf:"varint,53,opt,name=total_cost,json=totalCost,proto3,oneof" json:"total_cost,omitempty"`
-	AttemptCosts  map[int32]int64 `protobuf:"bytes,54,rep,name=attempt_costs,json=attemptCosts,proto3" json:"attempt_costs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	TotalCost    *int64          `protobuf:"varint,53,opt,name=total_cost,json=totalCost,proto3,oneof" json:"total_cost,omitempty"`
+	AttemptCosts map[int32]int64 `protobuf:"bytes,54,rep,name=attempt_costs,json=attemptCosts,proto3" json:"attempt_costs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// replay_records is the number of stored errors of steps, and waits.
+	ReplayRecords uint32 `protobuf:"varint,55,opt,name=replay_records,json=replayRecords,proto3" json:"replay_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1843,6 +1846,13 @@ func (x *Job) GetAttemptCosts() map[int32]int64 {
 	return nil
 }
 
+func (x *Job) GetReplayRecords() uint32 {
+	if x != nil {
+		return x.ReplayRecords
+	}
+	return 0
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1948,10 +1958,14 @@ func (x *Children) GetCancelled() uint64 {
 // Suspension says what a suspended job waits for.
 type Suspension struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// signal is the name of a signal, which times out at the job's due_ms. If it is empty, the job waits
-	// for all of its children.
-	Signal        string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
-	SinceMs       int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// signal is the name of a signal, the one that times out first. If it and sleep are empty, the job
+	// waits for children. The job's due_ms is its earliest deadline.
+	Signal  string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	SinceMs int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// other_signals names up to 7 more signals that would resume the job.
+	OtherSignals []string `protobuf:"bytes,3,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
+	// sleep is the name of the sleep that ends first.
+	Sleep         string `protobuf:"bytes,4,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1998,6 +2012,20 @@ func (x *Suspension) GetSinceMs() int64 {
 		return x.SinceMs
 	}
 	return 0
+}
+
+func (x *Suspension) GetOtherSignals() []string {
+	if x != nil {
+		return x.OtherSignals
+	}
+	return nil
+}
+
+func (x *Suspension) GetSleep() string {
+	if x != nil {
+		return x.Sleep
+	}
+	return ""
 }
 
 type Progress struct {
@@ -5092,8 +5120,11 @@ type StreamOutputResponse struct {
 	Progress *Progress `protobuf:"bytes,5,opt,name=progress,proto3" json:"progress,omitempty"`
 	// state is set in the last message: the job has finished or, without follow, there is no more
 	// output yet.
-	State         JobState `protobuf:"varint,6,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
-	Last          bool     `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
+	State JobState `protobuf:"varint,6,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
+	Last  bool     `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
+	// waiting is set once for each suspension, after the output of its attempt. The wait is over when
+	// the next attempt begins.
+	Waiting       *Suspension `protobuf:"bytes,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5175,6 +5206,13 @@ func (x *StreamOutputResponse) GetLast() bool {
 		return x.Last
 	}
 	return false
+}
+
+func (x *StreamOutputResponse) GetWaiting() *Suspension {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
 }
 
 type ListFailuresRequest struct {
@@ -5595,7 +5633,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\x95\x0f\n" +
+	"\x14_exclusion_window_ms\"\xbc\x0f\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -5661,7 +5699,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\ffailed_child\x184 \x01(\x04R\vfailedChild\x12\"\n" +
 	"\n" +
 	"total_cost\x185 \x01(\x03H\x01R\ttotalCost\x88\x01\x01\x12G\n" +
-	"\rattempt_costs\x186 \x03(\v2\".fairlane.v1.Job.AttemptCostsEntryR\fattemptCosts\x1a9\n" +
+	"\rattempt_costs\x186 \x03(\v2\".fairlane.v1.Job.AttemptCostsEntryR\fattemptCosts\x12%\n" +
+	"\x0ereplay_records\x187 \x01(\rR\rreplayRecords\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
@@ -5678,11 +5717,13 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tsucceeded\x18\x03 \x01(\x04R\tsucceeded\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1b\n" +
 	"\ttimed_out\x18\x05 \x01(\x04R\btimedOut\x12\x1c\n" +
-	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\"?\n" +
+	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\"z\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
-	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\"U\n" +
+	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12#\n" +
+	"\rother_signals\x18\x03 \x03(\tR\fotherSignals\x12\x14\n" +
+	"\x05sleep\x18\x04 \x01(\tR\x05sleep\"U\n" +
 	"\bProgress\x12\x1a\n" +
 	"\bfraction\x18\x01 \x01(\x01R\bfraction\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x13\n" +
@@ -5937,7 +5978,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
-	"\x06follow\x18\x04 \x01(\bR\x06follow\"\xea\x01\n" +
+	"\x06follow\x18\x04 \x01(\bR\x06follow\"\x9d\x02\n" +
 	"\x14StreamOutputResponse\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
@@ -5945,7 +5986,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x121\n" +
 	"\bprogress\x18\x05 \x01(\v2\x15.fairlane.v1.ProgressR\bprogress\x12+\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x12\x12\n" +
-	"\x04last\x18\a \x01(\bR\x04last\"\x7f\n" +
+	"\x04last\x18\a \x01(\bR\x04last\x121\n" +
+	"\awaiting\x18\b \x01(\v2\x17.fairlane.v1.SuspensionR\awaiting\"\x7f\n" +
 	"\x13ListFailuresRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x19\n" +
 	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12\x14\n" +
@@ -6205,41 +6247,42 @@ var file_fairlane_v1_job_proto_depIdxs = []int32{
 	12, // 59: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
 	15, // 60: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
 	0,  // 61: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	56, // 62: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	57, // 63: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	16, // 64: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	18, // 65: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	20, // 66: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	25, // 67: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	28, // 68: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	31, // 69: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	33, // 70: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	35, // 71: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	38, // 72: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	40, // 73: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	42, // 74: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	54, // 75: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	50, // 76: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	52, // 77: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	17, // 78: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	19, // 79: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	21, // 80: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	26, // 81: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	29, // 82: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	32, // 83: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	34, // 84: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	36, // 85: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	39, // 86: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	41, // 87: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	43, // 88: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	55, // 89: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	51, // 90: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	53, // 91: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	78, // [78:92] is the sub-list for method output_type
-	64, // [64:78] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	14, // 62: fairlane.v1.StreamOutputResponse.waiting:type_name -> fairlane.v1.Suspension
+	56, // 63: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	57, // 64: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	16, // 65: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	18, // 66: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	20, // 67: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	25, // 68: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	28, // 69: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	31, // 70: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	33, // 71: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	35, // 72: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	38, // 73: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	40, // 74: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	42, // 75: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	54, // 76: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	50, // 77: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	52, // 78: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	17, // 79: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	19, // 80: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	21, // 81: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	26, // 82: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	29, // 83: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	32, // 84: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	34, // 85: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	36, // 86: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	39, // 87: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	41, // 88: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	43, // 89: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	55, // 90: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	51, // 91: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	53, // 92: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	79, // [79:93] is the sub-list for method output_type
+	65, // [65:79] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }

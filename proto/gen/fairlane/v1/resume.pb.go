@@ -30,6 +30,10 @@ const (
 	CheckpointType_CHECKPOINT_TYPE_CURSOR      CheckpointType = 2
 	CheckpointType_CHECKPOINT_TYPE_CHILD       CheckpointType = 3
 	CheckpointType_CHECKPOINT_TYPE_SIGNAL      CheckpointType = 4
+	// The error of one call of a step, named CALL:STEP. Errors and waits are the job's replay records.
+	CheckpointType_CHECKPOINT_TYPE_ERROR CheckpointType = 5
+	// A wait, named as in NewWait.
+	CheckpointType_CHECKPOINT_TYPE_WAIT CheckpointType = 6
 )
 
 // Enum value maps for CheckpointType.
@@ -40,6 +44,8 @@ var (
 		2: "CHECKPOINT_TYPE_CURSOR",
 		3: "CHECKPOINT_TYPE_CHILD",
 		4: "CHECKPOINT_TYPE_SIGNAL",
+		5: "CHECKPOINT_TYPE_ERROR",
+		6: "CHECKPOINT_TYPE_WAIT",
 	}
 	CheckpointType_value = map[string]int32{
 		"CHECKPOINT_TYPE_UNSPECIFIED": 0,
@@ -47,6 +53,8 @@ var (
 		"CHECKPOINT_TYPE_CURSOR":      2,
 		"CHECKPOINT_TYPE_CHILD":       3,
 		"CHECKPOINT_TYPE_SIGNAL":      4,
+		"CHECKPOINT_TYPE_ERROR":       5,
+		"CHECKPOINT_TYPE_WAIT":        6,
 	}
 )
 
@@ -100,7 +108,23 @@ type JobCheckpoint struct {
 	// timed_out is true for a signal that did not arrive in time. It has no value.
 	TimedOut bool `protobuf:"varint,12,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// by identifies the sender of a signal, as in Event.by.
-	By            string `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	// number identifies a step, an error or a wait in its job. It is 0 before format version 10.
+	Number uint64 `protobuf:"varint,14,opt,name=number,proto3" json:"number,omitempty"`
+	// order is the position of its outcome among those of the job. It is 0 for an open wait and for a
+	// forgotten error. A cursor has the latest position at the time of its save.
+	Order uint64 `protobuf:"varint,15,opt,name=order,proto3" json:"order,omitempty"`
+	// after, parent and output are as in NewCheckpoint. output is listed with values.
+	After  uint64 `protobuf:"varint,16,opt,name=after,proto3" json:"after,omitempty"`
+	Parent string `protobuf:"bytes,17,opt,name=parent,proto3" json:"parent,omitempty"`
+	Output []byte `protobuf:"bytes,18,opt,name=output,proto3" json:"output,omitempty"`
+	// echoed is as in SaveCheckpointsRequest.
+	Echoed bool `protobuf:"varint,19,opt,name=echoed,proto3" json:"echoed,omitempty"`
+	// retried is true if an outcome of this error or wait was forgotten after the handler had gone on
+	// from it. The worker must then send check_path before it delivers a signal.
+	Retried bool `protobuf:"varint,20,opt,name=retried,proto3" json:"retried,omitempty"`
+	// idle_ms is as in NewCheckpoint.
+	IdleMs        int64 `protobuf:"varint,21,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +250,62 @@ func (x *JobCheckpoint) GetBy() string {
 	return ""
 }
 
+func (x *JobCheckpoint) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *JobCheckpoint) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *JobCheckpoint) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *JobCheckpoint) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *JobCheckpoint) GetOutput() []byte {
+	if x != nil {
+		return x.Output
+	}
+	return nil
+}
+
+func (x *JobCheckpoint) GetEchoed() bool {
+	if x != nil {
+		return x.Echoed
+	}
+	return false
+}
+
+func (x *JobCheckpoint) GetRetried() bool {
+	if x != nil {
+		return x.Retried
+	}
+	return false
+}
+
+func (x *JobCheckpoint) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
 type SaveCheckpointsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -233,13 +313,24 @@ type SaveCheckpointsRequest struct {
 	// sequence numbers the requests of one claim, from 1. A request does not overwrite a checkpoint that
 	// the same claim saved with a higher number, so a delayed resend reverts no cursor.
 	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// checkpoints holds at most 1000, with values of at most 1 MiB in total.
+	// checkpoints holds at most 1000, with values and output of at most 1 MiB in total.
 	Checkpoints []*NewCheckpoint `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	// cost is the cost of the attempt so far. It is kept even if the attempt is lost.
 	Cost *int64 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	// starts_step announces a step, in the request that confirms the claim before it. The job is then
 	// treated like one with a checkpoint, so a manual retry keeps the step's key even if nothing is saved.
-	StartsStep    bool `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
+	StartsStep bool `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
+	// replay declares that the worker reads renewed in the response. Set this and the following fields
+	// only after a response with replay, or for a job that has replay_records.
+	Replay bool `protobuf:"varint,7,opt,name=replay,proto3" json:"replay,omitempty"`
+	// waits begins or polls at most 1000 waits, with at most 10000 children in total. Those that are
+	// over get their order by the time at which they ended, before the checkpoints of this request.
+	Waits []*NewWait `protobuf:"bytes,8,rep,name=waits,proto3" json:"waits,omitempty"`
+	// echoed names at most 1000 saved steps whose output the handler also wrote itself when they ran.
+	Echoed []string `protobuf:"bytes,9,rep,name=echoed,proto3" json:"echoed,omitempty"`
+	// forget and check_path each need a request without checkpoints and waits.
+	Forget        *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
+	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,23 +407,342 @@ func (x *SaveCheckpointsRequest) GetStartsStep() bool {
 	return false
 }
 
+func (x *SaveCheckpointsRequest) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
+func (x *SaveCheckpointsRequest) GetWaits() []*NewWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsRequest) GetEchoed() []string {
+	if x != nil {
+		return x.Echoed
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsRequest) GetForget() *ForgetErrors {
+	if x != nil {
+		return x.Forget
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsRequest) GetCheckPath() *CheckPath {
+	if x != nil {
+		return x.CheckPath
+	}
+	return nil
+}
+
+type NewWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is signal:NAME, sleep:NAME, or children: and any text that identifies the set of children.
+	// A wait that has begun needs no other field, and keeps its deadline.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// timeout_ms is the timeout of a signal or the length of a sleep, from 1 ms to 30 days.
+	TimeoutMs int64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// children are first IDs.
+	Children []uint64 `protobuf:"varint,3,rep,packed,name=children,proto3" json:"children,omitempty"`
+	// after, parent and idle_ms are as in NewCheckpoint.
+	After         uint64 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"`
+	Parent        string `protobuf:"bytes,5,opt,name=parent,proto3" json:"parent,omitempty"`
+	IdleMs        int64  `protobuf:"varint,6,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewWait) Reset() {
+	*x = NewWait{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewWait) ProtoMessage() {}
+
+func (x *NewWait) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
+func (*NewWait) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NewWait) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewWait) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *NewWait) GetChildren() []uint64 {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *NewWait) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *NewWait) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *NewWait) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
+// ForgetErrors says that the handler has raised an error, so that failed steps should run again.
+type ForgetErrors struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// raised has the numbers of the saved errors that the handler's error is or wraps.
+	Raised        []uint64 `protobuf:"varint,1,rep,packed,name=raised,proto3" json:"raised,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetErrors) Reset() {
+	*x = ForgetErrors{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetErrors) ProtoMessage() {}
+
+func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
+func (*ForgetErrors) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ForgetErrors) GetRaised() []uint64 {
+	if x != nil {
+		return x.Raised
+	}
+	return nil
+}
+
+// CheckPath fails with PATH_CHANGED if a signal was meant for a path that the handler has left.
+type CheckPath struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Signal string                 `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	// skipped has the numbers of the steps, errors and waits that this attempt has not called.
+	Skipped []uint64 `protobuf:"varint,2,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
+	// last is the order of the outcome that the handler received last.
+	Last          uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckPath) Reset() {
+	*x = CheckPath{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckPath) ProtoMessage() {}
+
+func (x *CheckPath) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
+func (*CheckPath) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CheckPath) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *CheckPath) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *CheckPath) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+type WaitStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// number, order, after and timed_out are as in JobCheckpoint.
+	Number   uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Order    uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	After    uint64 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	TimedOut bool   `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// remaining_ms is the time until the deadline of an open wait, or 0 if it has none.
+	RemainingMs   int64 `protobuf:"varint,5,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitStatus) Reset() {
+	*x = WaitStatus{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitStatus) ProtoMessage() {}
+
+func (x *WaitStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
+func (*WaitStatus) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *WaitStatus) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *WaitStatus) GetRemainingMs() int64 {
+	if x != nil {
+		return x.RemainingMs
+	}
+	return 0
+}
+
 type NewCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// type is CHECKPOINT_TYPE_STEP or CHECKPOINT_TYPE_CURSOR.
+	// type is CHECKPOINT_TYPE_STEP, CHECKPOINT_TYPE_CURSOR or CHECKPOINT_TYPE_ERROR.
 	Type CheckpointType `protobuf:"varint,1,opt,name=type,proto3,enum=fairlane.v1.CheckpointType" json:"type,omitempty"`
-	// name is 1 to 128 bytes of UTF-8.
+	// name is 1 to 128 bytes of UTF-8, or to 160 for an error.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// value is at most 256 KiB.
 	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	// duration_ms is how long a step ran.
-	DurationMs    int64 `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	DurationMs int64 `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	// after is the highest order that the handler had received when it called the step.
+	After uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	// parent identifies the call of the enclosing step, by the name that its error would have.
+	Parent string `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`
+	// output is what the step wrote, at most 256 KiB.
+	Output []byte `protobuf:"bytes,7,opt,name=output,proto3" json:"output,omitempty"`
+	// idle_ms is the time from the handler's previous call or outcome to this call.
+	IdleMs        int64 `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +754,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +767,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -388,19 +798,59 @@ func (x *NewCheckpoint) GetDurationMs() int64 {
 	return 0
 }
 
+func (x *NewCheckpoint) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *NewCheckpoint) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *NewCheckpoint) GetOutput() []byte {
+	if x != nil {
+		return x.Output
+	}
+	return nil
+}
+
+func (x *NewCheckpoint) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
 type SaveCheckpointsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// cancelled is true if the job has been cancelled. The checkpoints were stored for a manual retry,
 	// and the handler should stop.
-	Cancelled     bool      `protobuf:"varint,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Cancelled bool      `protobuf:"varint,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Position  *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// replay is true from format version 10, which also sets the following fields.
+	Replay bool `protobuf:"varint,3,opt,name=replay,proto3" json:"replay,omitempty"`
+	// orders has the order of each checkpoint of the request, which is also its number.
+	Orders []uint64 `protobuf:"varint,4,rep,packed,name=orders,proto3" json:"orders,omitempty"`
+	// waits has one entry for each wait of the request.
+	Waits []*WaitStatus `protobuf:"bytes,5,rep,name=waits,proto3" json:"waits,omitempty"`
+	// renewed is true if no earlier attempt counts toward max_attempts.
+	Renewed bool `protobuf:"varint,6,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	// hold_ms is the minimum time for which overtaken waits should block before they suspend the job.
+	HoldMs int64 `protobuf:"varint,7,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	// warning is for the worker's log.
+	Warning       string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveCheckpointsResponse) Reset() {
 	*x = SaveCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -412,7 +862,7 @@ func (x *SaveCheckpointsResponse) String() string {
 func (*SaveCheckpointsResponse) ProtoMessage() {}
 
 func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -425,7 +875,7 @@ func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*SaveCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SaveCheckpointsResponse) GetCancelled() bool {
@@ -442,6 +892,48 @@ func (x *SaveCheckpointsResponse) GetPosition() *Position {
 	return nil
 }
 
+func (x *SaveCheckpointsResponse) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
+func (x *SaveCheckpointsResponse) GetOrders() []uint64 {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsResponse) GetWaits() []*WaitStatus {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsResponse) GetRenewed() bool {
+	if x != nil {
+		return x.Renewed
+	}
+	return false
+}
+
+func (x *SaveCheckpointsResponse) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
+}
+
+func (x *SaveCheckpointsResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 type EnqueueChildrenRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -454,7 +946,7 @@ type EnqueueChildrenRequest struct {
 
 func (x *EnqueueChildrenRequest) Reset() {
 	*x = EnqueueChildrenRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +958,7 @@ func (x *EnqueueChildrenRequest) String() string {
 func (*EnqueueChildrenRequest) ProtoMessage() {}
 
 func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +971,7 @@ func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EnqueueChildrenRequest) GetSession() uint64 {
@@ -517,7 +1009,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +1021,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +1034,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NewChild) GetName() string {
@@ -575,7 +1067,7 @@ type EnqueueChildrenResponse struct {
 
 func (x *EnqueueChildrenResponse) Reset() {
 	*x = EnqueueChildrenResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +1079,7 @@ func (x *EnqueueChildrenResponse) String() string {
 func (*EnqueueChildrenResponse) ProtoMessage() {}
 
 func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +1092,7 @@ func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EnqueueChildrenResponse) GetIds() []uint64 {
@@ -650,7 +1142,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +1154,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +1167,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SignalJobRequest) GetId() uint64 {
@@ -754,7 +1246,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +1258,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +1271,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SignalJobResponse) GetStored() bool {
@@ -825,14 +1317,16 @@ type ListCheckpointsRequest struct {
 	// after is next_after of the previous page.
 	After string `protobuf:"bytes,6,opt,name=after,proto3" json:"after,omitempty"`
 	// limit is the page size: default 100, at most 1000. A page with large values is shorter.
-	Limit         int32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	// replay also lists errors and waits. Set it only for a job that has replay_records.
+	Replay        bool `protobuf:"varint,8,opt,name=replay,proto3" json:"replay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -844,7 +1338,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -857,7 +1351,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListCheckpointsRequest) GetId() uint64 {
@@ -909,6 +1403,13 @@ func (x *ListCheckpointsRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ListCheckpointsRequest) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
 type ListCheckpointsResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Checkpoints []*JobCheckpoint       `protobuf:"bytes,1,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
@@ -921,7 +1422,7 @@ type ListCheckpointsResponse struct {
 
 func (x *ListCheckpointsResponse) Reset() {
 	*x = ListCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1434,7 @@ func (x *ListCheckpointsResponse) String() string {
 func (*ListCheckpointsResponse) ProtoMessage() {}
 
 func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1447,7 @@ func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListCheckpointsResponse) GetCheckpoints() []*JobCheckpoint {
@@ -974,7 +1475,7 @@ var File_fairlane_v1_resume_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/resume.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xe9\x02\n" +
+	"\x18fairlane/v1/resume.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa8\x04\n" +
 	"\rJobCheckpoint\x12/\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -992,7 +1493,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\vneeds_retry\x18\v \x01(\bR\n" +
 	"needsRetry\x12\x1b\n" +
 	"\ttimed_out\x18\f \x01(\bR\btimedOut\x12\x0e\n" +
-	"\x02by\x18\r \x01(\tR\x02by\"\xe5\x01\n" +
+	"\x02by\x18\r \x01(\tR\x02by\x12\x16\n" +
+	"\x06number\x18\x0e \x01(\x04R\x06number\x12\x14\n" +
+	"\x05order\x18\x0f \x01(\x04R\x05order\x12\x14\n" +
+	"\x05after\x18\x10 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x11 \x01(\tR\x06parent\x12\x16\n" +
+	"\x06output\x18\x12 \x01(\fR\x06output\x12\x16\n" +
+	"\x06echoed\x18\x13 \x01(\bR\x06echoed\x12\x18\n" +
+	"\aretried\x18\x14 \x01(\bR\aretried\x12\x17\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xab\x03\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1000,17 +1509,55 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\vcheckpoints\x18\x04 \x03(\v2\x1a.fairlane.v1.NewCheckpointR\vcheckpoints\x12\x17\n" +
 	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01\x12\x1f\n" +
 	"\vstarts_step\x18\x06 \x01(\bR\n" +
-	"startsStepB\a\n" +
-	"\x05_cost\"\x8b\x01\n" +
+	"startsStep\x12\x16\n" +
+	"\x06replay\x18\a \x01(\bR\x06replay\x12*\n" +
+	"\x05waits\x18\b \x03(\v2\x14.fairlane.v1.NewWaitR\x05waits\x12\x16\n" +
+	"\x06echoed\x18\t \x03(\tR\x06echoed\x121\n" +
+	"\x06forget\x18\n" +
+	" \x01(\v2\x19.fairlane.v1.ForgetErrorsR\x06forget\x125\n" +
+	"\n" +
+	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPathB\a\n" +
+	"\x05_cost\"\x9f\x01\n" +
+	"\aNewWait\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\x12\x1a\n" +
+	"\bchildren\x18\x03 \x03(\x04R\bchildren\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x05 \x01(\tR\x06parent\x12\x17\n" +
+	"\aidle_ms\x18\x06 \x01(\x03R\x06idleMs\"&\n" +
+	"\fForgetErrors\x12\x16\n" +
+	"\x06raised\x18\x01 \x03(\x04R\x06raised\"Q\n" +
+	"\tCheckPath\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
+	"\askipped\x18\x02 \x03(\x04R\askipped\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\"\x90\x01\n" +
+	"\n" +
+	"WaitStatus\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x1b\n" +
+	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\x12!\n" +
+	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\"\xea\x01\n" +
 	"\rNewCheckpoint\x12/\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x1f\n" +
 	"\vduration_ms\x18\x04 \x01(\x03R\n" +
-	"durationMs\"j\n" +
+	"durationMs\x12\x14\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
+	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x96\x02\n" +
 	"\x17SaveCheckpointsResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"{\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x16\n" +
+	"\x06replay\x18\x03 \x01(\bR\x06replay\x12\x16\n" +
+	"\x06orders\x18\x04 \x03(\x04R\x06orders\x12-\n" +
+	"\x05waits\x18\x05 \x03(\v2\x17.fairlane.v1.WaitStatusR\x05waits\x12\x18\n" +
+	"\arenewed\x18\x06 \x01(\bR\arenewed\x12\x17\n" +
+	"\ahold_ms\x18\a \x01(\x03R\x06holdMs\x12\x18\n" +
+	"\awarning\x18\b \x01(\tR\awarning\"{\n" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +
@@ -1036,7 +1583,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06stored\x18\x01 \x01(\bR\x06stored\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12+\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xc7\x01\n" +
+	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xdf\x01\n" +
 	"\x16ListCheckpointsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x16\n" +
@@ -1044,18 +1591,21 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x04type\x18\x04 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05after\x18\x06 \x01(\tR\x05after\x12\x14\n" +
-	"\x05limit\x18\a \x01(\x05R\x05limit\"\x8c\x01\n" +
+	"\x05limit\x18\a \x01(\x05R\x05limit\x12\x16\n" +
+	"\x06replay\x18\b \x01(\bR\x06replay\"\x8c\x01\n" +
 	"\x17ListCheckpointsResponse\x12<\n" +
 	"\vcheckpoints\x18\x01 \x03(\v2\x1a.fairlane.v1.JobCheckpointR\vcheckpoints\x12\x1d\n" +
 	"\n" +
 	"next_after\x18\x02 \x01(\tR\tnextAfter\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\x9e\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\xd3\x01\n" +
 	"\x0eCheckpointType\x12\x1f\n" +
 	"\x1bCHECKPOINT_TYPE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14CHECKPOINT_TYPE_STEP\x10\x01\x12\x1a\n" +
 	"\x16CHECKPOINT_TYPE_CURSOR\x10\x02\x12\x19\n" +
 	"\x15CHECKPOINT_TYPE_CHILD\x10\x03\x12\x1a\n" +
-	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x042\xfa\x02\n" +
+	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04\x12\x19\n" +
+	"\x15CHECKPOINT_TYPE_ERROR\x10\x05\x12\x18\n" +
+	"\x14CHECKPOINT_TYPE_WAIT\x10\x062\xfa\x02\n" +
 	"\rResumeService\x12\\\n" +
 	"\x0fSaveCheckpoints\x12#.fairlane.v1.SaveCheckpointsRequest\x1a$.fairlane.v1.SaveCheckpointsResponse\x12\\\n" +
 	"\x0fEnqueueChildren\x12#.fairlane.v1.EnqueueChildrenRequest\x1a$.fairlane.v1.EnqueueChildrenResponse\x12J\n" +
@@ -1075,53 +1625,61 @@ func file_fairlane_v1_resume_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_resume_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_fairlane_v1_resume_proto_goTypes = []any{
 	(CheckpointType)(0),             // 0: fairlane.v1.CheckpointType
 	(*JobCheckpoint)(nil),           // 1: fairlane.v1.JobCheckpoint
 	(*SaveCheckpointsRequest)(nil),  // 2: fairlane.v1.SaveCheckpointsRequest
-	(*NewCheckpoint)(nil),           // 3: fairlane.v1.NewCheckpoint
-	(*SaveCheckpointsResponse)(nil), // 4: fairlane.v1.SaveCheckpointsResponse
-	(*EnqueueChildrenRequest)(nil),  // 5: fairlane.v1.EnqueueChildrenRequest
-	(*NewChild)(nil),                // 6: fairlane.v1.NewChild
-	(*EnqueueChildrenResponse)(nil), // 7: fairlane.v1.EnqueueChildrenResponse
-	(*SignalJobRequest)(nil),        // 8: fairlane.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),       // 9: fairlane.v1.SignalJobResponse
-	(*ListCheckpointsRequest)(nil),  // 10: fairlane.v1.ListCheckpointsRequest
-	(*ListCheckpointsResponse)(nil), // 11: fairlane.v1.ListCheckpointsResponse
-	(*Position)(nil),                // 12: fairlane.v1.Position
-	(*NewJob)(nil),                  // 13: fairlane.v1.NewJob
-	(*ErrorBody)(nil),               // 14: fairlane.v1.ErrorBody
-	(*Repeat)(nil),                  // 15: fairlane.v1.Repeat
-	(JobState)(0),                   // 16: fairlane.v1.JobState
+	(*NewWait)(nil),                 // 3: fairlane.v1.NewWait
+	(*ForgetErrors)(nil),            // 4: fairlane.v1.ForgetErrors
+	(*CheckPath)(nil),               // 5: fairlane.v1.CheckPath
+	(*WaitStatus)(nil),              // 6: fairlane.v1.WaitStatus
+	(*NewCheckpoint)(nil),           // 7: fairlane.v1.NewCheckpoint
+	(*SaveCheckpointsResponse)(nil), // 8: fairlane.v1.SaveCheckpointsResponse
+	(*EnqueueChildrenRequest)(nil),  // 9: fairlane.v1.EnqueueChildrenRequest
+	(*NewChild)(nil),                // 10: fairlane.v1.NewChild
+	(*EnqueueChildrenResponse)(nil), // 11: fairlane.v1.EnqueueChildrenResponse
+	(*SignalJobRequest)(nil),        // 12: fairlane.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),       // 13: fairlane.v1.SignalJobResponse
+	(*ListCheckpointsRequest)(nil),  // 14: fairlane.v1.ListCheckpointsRequest
+	(*ListCheckpointsResponse)(nil), // 15: fairlane.v1.ListCheckpointsResponse
+	(*Position)(nil),                // 16: fairlane.v1.Position
+	(*NewJob)(nil),                  // 17: fairlane.v1.NewJob
+	(*ErrorBody)(nil),               // 18: fairlane.v1.ErrorBody
+	(*Repeat)(nil),                  // 19: fairlane.v1.Repeat
+	(JobState)(0),                   // 20: fairlane.v1.JobState
 }
 var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.JobCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	3,  // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
-	0,  // 2: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	12, // 3: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
-	6,  // 4: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
-	13, // 5: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
-	14, // 6: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
-	12, // 7: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
-	15, // 8: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
-	16, // 9: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
-	12, // 10: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
-	0,  // 11: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
-	1,  // 12: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
-	2,  // 13: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
-	5,  // 14: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
-	8,  // 15: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
-	10, // 16: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
-	4,  // 17: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
-	7,  // 18: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
-	9,  // 19: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
-	11, // 20: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	7,  // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
+	3,  // 2: fairlane.v1.SaveCheckpointsRequest.waits:type_name -> fairlane.v1.NewWait
+	4,  // 3: fairlane.v1.SaveCheckpointsRequest.forget:type_name -> fairlane.v1.ForgetErrors
+	5,  // 4: fairlane.v1.SaveCheckpointsRequest.check_path:type_name -> fairlane.v1.CheckPath
+	0,  // 5: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
+	16, // 6: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
+	6,  // 7: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
+	10, // 8: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
+	17, // 9: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
+	18, // 10: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
+	16, // 11: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
+	19, // 12: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
+	20, // 13: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
+	16, // 14: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
+	0,  // 15: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
+	1,  // 16: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
+	2,  // 17: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
+	9,  // 18: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
+	12, // 19: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
+	14, // 20: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	8,  // 21: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
+	11, // 22: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
+	13, // 23: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
+	15, // 24: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_resume_proto_init() }
@@ -1131,7 +1689,7 @@ func file_fairlane_v1_resume_proto_init() {
 	}
 	file_fairlane_v1_job_proto_init()
 	file_fairlane_v1_resume_proto_msgTypes[1].OneofWrappers = []any{}
-	file_fairlane_v1_resume_proto_msgTypes[7].OneofWrappers = []any{
+	file_fairlane_v1_resume_proto_msgTypes[11].OneofWrappers = []any{
 		(*SignalJobRequest_Json)(nil),
 		(*SignalJobRequest_Data)(nil),
 	}
@@ -1141,7 +1699,7 @@ func file_fairlane_v1_resume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_resume_proto_rawDesc), len(file_fairlane_v1_resume_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1262,7 +1262,15 @@ type Suspend struct {
 	// signal is the name of the signal. If it is empty, the job waits for all of its children.
 	Signal string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
 	// timeout_ms is how long to wait for the signal, from 1 ms to 30 days. It is required with signal.
-	TimeoutMs     int64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	TimeoutMs int64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// waits replaces the fields above from format version 10. It has the numbers of open waits, and the
+	// job resumes when the first of them is over. See docs/replay-protocol.md.
+	Waits []uint64 `protobuf:"varint,3,rep,packed,name=waits,proto3" json:"waits,omitempty"`
+	// skipped is as in CheckPath. Set it if the attempt replayed an error.
+	Skipped []uint64 `protobuf:"varint,4,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
+	// busy_ms is set if all waits were overtaken, and the handler went on after they had raised. It is
+	// how long the attempt had seemed idle by then.
+	BusyMs        int64 `protobuf:"varint,5,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1307,6 +1315,27 @@ func (x *Suspend) GetSignal() string {
 func (x *Suspend) GetTimeoutMs() int64 {
 	if x != nil {
 		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *Suspend) GetWaits() []uint64 {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *Suspend) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *Suspend) GetBusyMs() int64 {
+	if x != nil {
+		return x.BusyMs
 	}
 	return 0
 }
@@ -3270,11 +3299,14 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\adiscard\x18\x02 \x01(\bR\adiscard\x12)\n" +
 	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01\x12\x14\n" +
 	"\x05cause\x18\x04 \x01(\x04R\x05causeB\x11\n" +
-	"\x0f_retry_after_ms\"@\n" +
+	"\x0f_retry_after_ms\"\x89\x01\n" +
 	"\aSuspend\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\"9\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\x12\x14\n" +
+	"\x05waits\x18\x03 \x03(\x04R\x05waits\x12\x18\n" +
+	"\askipped\x18\x04 \x03(\x04R\askipped\x12\x17\n" +
+	"\abusy_ms\x18\x05 \x01(\x03R\x06busyMs\"9\n" +
 	"\x06Snooze\x12\x19\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\tR\x05limit\"\x1f\n" +

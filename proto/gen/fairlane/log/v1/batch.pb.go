@@ -178,6 +178,9 @@ const (
 	CheckpointType_CHECKPOINT_TYPE_CURSOR      CheckpointType = 2
 	CheckpointType_CHECKPOINT_TYPE_CHILD       CheckpointType = 3
 	CheckpointType_CHECKPOINT_TYPE_SIGNAL      CheckpointType = 4
+	// Since rules 10.
+	CheckpointType_CHECKPOINT_TYPE_ERROR CheckpointType = 5
+	CheckpointType_CHECKPOINT_TYPE_WAIT  CheckpointType = 6
 )
 
 // Enum value maps for CheckpointType.
@@ -188,6 +191,8 @@ var (
 		2: "CHECKPOINT_TYPE_CURSOR",
 		3: "CHECKPOINT_TYPE_CHILD",
 		4: "CHECKPOINT_TYPE_SIGNAL",
+		5: "CHECKPOINT_TYPE_ERROR",
+		6: "CHECKPOINT_TYPE_WAIT",
 	}
 	CheckpointType_value = map[string]int32{
 		"CHECKPOINT_TYPE_UNSPECIFIED": 0,
@@ -195,6 +200,8 @@ var (
 		"CHECKPOINT_TYPE_CURSOR":      2,
 		"CHECKPOINT_TYPE_CHILD":       3,
 		"CHECKPOINT_TYPE_SIGNAL":      4,
+		"CHECKPOINT_TYPE_ERROR":       5,
+		"CHECKPOINT_TYPE_WAIT":        6,
 	}
 )
 
@@ -617,6 +624,8 @@ const (
 	Reason_REASON_CHECKPOINT_LIMIT Reason = 33
 	// The job of the claim was cancelled: params fence.
 	Reason_REASON_JOB_CANCELLED Reason = 34
+	// A signal was meant for another path: params signal, retried, skipped. Since rules 10.
+	Reason_REASON_PATH_CHANGED Reason = 35
 )
 
 // Enum value maps for Reason.
@@ -657,6 +666,7 @@ var (
 		32: "REASON_UNIQUE_CONFLICT",
 		33: "REASON_CHECKPOINT_LIMIT",
 		34: "REASON_JOB_CANCELLED",
+		35: "REASON_PATH_CHANGED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":      0,
@@ -694,6 +704,7 @@ var (
 		"REASON_UNIQUE_CONFLICT":  32,
 		"REASON_CHECKPOINT_LIMIT": 33,
 		"REASON_JOB_CANCELLED":    34,
+		"REASON_PATH_CHANGED":     35,
 	}
 )
 
@@ -2926,8 +2937,10 @@ type Resume struct {
 	// attached: the parent has not released the job.
 	Attached bool `protobuf:"varint,11,opt,name=attached,proto3" json:"attached,omitempty"`
 	// costs has the latest attempts that reported one, oldest first.
-	Costs         []*AttemptCost `protobuf:"bytes,12,rep,name=costs,proto3" json:"costs,omitempty"`
-	TotalCost     int64          `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	Costs     []*AttemptCost `protobuf:"bytes,12,rep,name=costs,proto3" json:"costs,omitempty"`
+	TotalCost int64          `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	// Since rules 10.
+	Replay        *Replay `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3053,18 +3066,122 @@ func (x *Resume) GetTotalCost() int64 {
 	return 0
 }
 
+func (x *Resume) GetReplay() *Replay {
+	if x != nil {
+		return x.Replay
+	}
+	return nil
+}
+
+// Replay is what a job needs to take the same path again.
+type Replay struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// last is the latest number or order that was assigned.
+	Last uint64 `protobuf:"varint,1,opt,name=last,proto3" json:"last,omitempty"`
+	// settled is the highest order from which the handler went on to a saved step or a wait.
+	Settled uint64 `protobuf:"varint,2,opt,name=settled,proto3" json:"settled,omitempty"`
+	// records and bytes are the parts of Resume.checkpoints and Resume.bytes that have their own limit.
+	Records uint32 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"`
+	Bytes   int64  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// renewals counts how often a step renewed the attempts.
+	Renewals      uint32 `protobuf:"varint,5,opt,name=renewals,proto3" json:"renewals,omitempty"`
+	HoldMs        int64  `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replay) Reset() {
+	*x = Replay{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replay) ProtoMessage() {}
+
+func (x *Replay) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replay.ProtoReflect.Descriptor instead.
+func (*Replay) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Replay) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Replay) GetSettled() uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *Replay) GetRecords() uint32 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *Replay) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Replay) GetRenewals() uint32 {
+	if x != nil {
+		return x.Renewals
+	}
+	return 0
+}
+
+func (x *Replay) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
+}
+
 type Suspension struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// signal times out at the job's due_ms. Empty: the job waits for its children.
-	Signal        string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
-	SinceMs       int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	Signal  string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	SinceMs int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// recorded: the job waits for the wait records that have its attempt, and the names here are only
+	// for display. Since rules 10, as what follows.
+	Recorded     bool     `protobuf:"varint,3,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	OtherSignals []string `protobuf:"bytes,4,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
+	Sleep        string   `protobuf:"bytes,5,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	// for_children: the job resumes when all of its children have ended, or one of watched has.
+	ForChildren   bool     `protobuf:"varint,6,opt,name=for_children,json=forChildren,proto3" json:"for_children,omitempty"`
+	Watched       []uint64 `protobuf:"varint,7,rep,packed,name=watched,proto3" json:"watched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3193,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3206,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Suspension) GetSignal() string {
@@ -3106,6 +3223,41 @@ func (x *Suspension) GetSinceMs() int64 {
 	return 0
 }
 
+func (x *Suspension) GetRecorded() bool {
+	if x != nil {
+		return x.Recorded
+	}
+	return false
+}
+
+func (x *Suspension) GetOtherSignals() []string {
+	if x != nil {
+		return x.OtherSignals
+	}
+	return nil
+}
+
+func (x *Suspension) GetSleep() string {
+	if x != nil {
+		return x.Sleep
+	}
+	return ""
+}
+
+func (x *Suspension) GetForChildren() bool {
+	if x != nil {
+		return x.ForChildren
+	}
+	return false
+}
+
+func (x *Suspension) GetWatched() []uint64 {
+	if x != nil {
+		return x.Watched
+	}
+	return nil
+}
+
 type AttemptCost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       int32                  `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -3116,7 +3268,7 @@ type AttemptCost struct {
 
 func (x *AttemptCost) Reset() {
 	*x = AttemptCost{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3128,7 +3280,7 @@ func (x *AttemptCost) String() string {
 func (*AttemptCost) ProtoMessage() {}
 
 func (x *AttemptCost) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3141,7 +3293,7 @@ func (x *AttemptCost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptCost.ProtoReflect.Descriptor instead.
 func (*AttemptCost) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AttemptCost) GetAttempt() int32 {
@@ -3159,20 +3311,26 @@ func (x *AttemptCost) GetCost() int64 {
 }
 
 type SaveCheckpoints struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Fence         uint64                 `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	Checkpoints   []*NewCheckpoint       `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
-	Cost          *int64                 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
-	StartsStep    bool                   `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Session     uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Fence       uint64                 `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
+	Sequence    uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Checkpoints []*NewCheckpoint       `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	Cost        *int64                 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	StartsStep  bool                   `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
+	// Since rules 10.
+	Replay        bool          `protobuf:"varint,7,opt,name=replay,proto3" json:"replay,omitempty"`
+	Waits         []*NewWait    `protobuf:"bytes,8,rep,name=waits,proto3" json:"waits,omitempty"`
+	Echoed        []string      `protobuf:"bytes,9,rep,name=echoed,proto3" json:"echoed,omitempty"`
+	Forget        *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
+	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveCheckpoints) Reset() {
 	*x = SaveCheckpoints{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3184,7 +3342,7 @@ func (x *SaveCheckpoints) String() string {
 func (*SaveCheckpoints) ProtoMessage() {}
 
 func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3197,7 +3355,7 @@ func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpoints.ProtoReflect.Descriptor instead.
 func (*SaveCheckpoints) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SaveCheckpoints) GetSession() uint64 {
@@ -3242,19 +3400,323 @@ func (x *SaveCheckpoints) GetStartsStep() bool {
 	return false
 }
 
-type NewCheckpoint struct {
+func (x *SaveCheckpoints) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
+func (x *SaveCheckpoints) GetWaits() []*NewWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *SaveCheckpoints) GetEchoed() []string {
+	if x != nil {
+		return x.Echoed
+	}
+	return nil
+}
+
+func (x *SaveCheckpoints) GetForget() *ForgetErrors {
+	if x != nil {
+		return x.Forget
+	}
+	return nil
+}
+
+func (x *SaveCheckpoints) GetCheckPath() *CheckPath {
+	if x != nil {
+		return x.CheckPath
+	}
+	return nil
+}
+
+type NewWait struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          CheckpointType         `protobuf:"varint,1,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	DurationMs    int64                  `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	TimeoutMs     int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	Children      []uint64               `protobuf:"varint,3,rep,packed,name=children,proto3" json:"children,omitempty"`
+	After         uint64                 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"`
+	Parent        string                 `protobuf:"bytes,5,opt,name=parent,proto3" json:"parent,omitempty"`
+	IdleMs        int64                  `protobuf:"varint,6,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewWait) Reset() {
+	*x = NewWait{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewWait) ProtoMessage() {}
+
+func (x *NewWait) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
+func (*NewWait) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *NewWait) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewWait) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *NewWait) GetChildren() []uint64 {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *NewWait) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *NewWait) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *NewWait) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
+type ForgetErrors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Raised        []uint64               `protobuf:"varint,1,rep,packed,name=raised,proto3" json:"raised,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetErrors) Reset() {
+	*x = ForgetErrors{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetErrors) ProtoMessage() {}
+
+func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
+func (*ForgetErrors) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ForgetErrors) GetRaised() []uint64 {
+	if x != nil {
+		return x.Raised
+	}
+	return nil
+}
+
+type CheckPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Signal        string                 `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	Skipped       []uint64               `protobuf:"varint,2,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
+	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckPath) Reset() {
+	*x = CheckPath{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckPath) ProtoMessage() {}
+
+func (x *CheckPath) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
+func (*CheckPath) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CheckPath) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *CheckPath) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *CheckPath) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+type WaitStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Order         uint64                 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	TimedOut      bool                   `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	RemainingMs   int64                  `protobuf:"varint,5,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitStatus) Reset() {
+	*x = WaitStatus{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitStatus) ProtoMessage() {}
+
+func (x *WaitStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
+func (*WaitStatus) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *WaitStatus) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *WaitStatus) GetRemainingMs() int64 {
+	if x != nil {
+		return x.RemainingMs
+	}
+	return 0
+}
+
+type NewCheckpoint struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Type       CheckpointType         `protobuf:"varint,1,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
+	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Value      []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	DurationMs int64                  `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	// Since rules 10.
+	After         uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	Parent        string `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`
+	Output        []byte `protobuf:"bytes,7,opt,name=output,proto3" json:"output,omitempty"`
+	IdleMs        int64  `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3266,7 +3728,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3279,7 +3741,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -3310,6 +3772,34 @@ func (x *NewCheckpoint) GetDurationMs() int64 {
 	return 0
 }
 
+func (x *NewCheckpoint) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *NewCheckpoint) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *NewCheckpoint) GetOutput() []byte {
+	if x != nil {
+		return x.Output
+	}
+	return nil
+}
+
+func (x *NewCheckpoint) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
 type EnqueueChildren struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -3321,7 +3811,7 @@ type EnqueueChildren struct {
 
 func (x *EnqueueChildren) Reset() {
 	*x = EnqueueChildren{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3823,7 @@ func (x *EnqueueChildren) String() string {
 func (*EnqueueChildren) ProtoMessage() {}
 
 func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3836,7 @@ func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildren.ProtoReflect.Descriptor instead.
 func (*EnqueueChildren) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EnqueueChildren) GetSession() uint64 {
@@ -3380,7 +3870,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3882,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3895,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NewChild) GetName() string {
@@ -3433,7 +3923,7 @@ type SignalJob struct {
 
 func (x *SignalJob) Reset() {
 	*x = SignalJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3935,7 @@ func (x *SignalJob) String() string {
 func (*SignalJob) ProtoMessage() {}
 
 func (x *SignalJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3948,7 @@ func (x *SignalJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJob.ProtoReflect.Descriptor instead.
 func (*SignalJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SignalJob) GetJob() uint64 {
@@ -3483,16 +3973,20 @@ func (x *SignalJob) GetValue() []byte {
 }
 
 type Suspend struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Signal        string                 `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
-	TimeoutMs     int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Signal    string                 `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	TimeoutMs int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// Since rules 10.
+	Waits         []uint64 `protobuf:"varint,3,rep,packed,name=waits,proto3" json:"waits,omitempty"`
+	Skipped       []uint64 `protobuf:"varint,4,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
+	BusyMs        int64    `protobuf:"varint,5,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3504,7 +3998,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3517,7 +4011,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Suspend) GetSignal() string {
@@ -3534,6 +4028,27 @@ func (x *Suspend) GetTimeoutMs() int64 {
 	return 0
 }
 
+func (x *Suspend) GetWaits() []uint64 {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *Suspend) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *Suspend) GetBusyMs() int64 {
+	if x != nil {
+		return x.BusyMs
+	}
+	return 0
+}
+
 // SealBatch is since rules 8.
 type SealBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3544,7 +4059,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +4071,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +4084,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -3589,7 +4104,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3601,7 +4116,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3614,7 +4129,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Label) GetKey() string {
@@ -3659,7 +4174,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +4186,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +4199,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NewJob) GetKind() string {
@@ -3803,7 +4318,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +4330,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +4343,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -3855,7 +4370,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +4382,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +4395,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -3907,7 +4422,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4434,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4447,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -3961,7 +4476,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3973,7 +4488,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3986,7 +4501,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4033,7 +4548,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4560,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4573,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -4178,7 +4693,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4705,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4718,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -4231,7 +4746,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4243,7 +4758,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4256,7 +4771,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -4287,7 +4802,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4814,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4827,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -4356,7 +4871,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4883,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4896,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -4414,7 +4929,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4941,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4954,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Success) GetResult() []byte {
@@ -4462,7 +4977,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4989,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +5002,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Failure) GetError() string {
@@ -4529,7 +5044,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +5056,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +5069,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -4580,7 +5095,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +5107,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +5120,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -4625,7 +5140,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4637,7 +5152,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4650,7 +5165,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -4676,7 +5191,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +5203,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +5216,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -4726,7 +5241,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4738,7 +5253,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4751,7 +5266,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -4792,7 +5307,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +5319,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +5332,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Payload) GetData() []byte {
@@ -4854,7 +5369,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +5381,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +5394,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -4948,7 +5463,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4960,7 +5475,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4973,7 +5488,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -5000,7 +5515,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5012,7 +5527,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5025,7 +5540,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -5051,7 +5566,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5063,7 +5578,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5076,7 +5591,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -5096,7 +5611,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5623,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5636,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -5141,7 +5656,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5668,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5681,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -5190,7 +5705,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5202,7 +5717,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5215,7 +5730,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -5273,7 +5788,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5800,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5813,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -5423,7 +5938,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5950,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5963,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -5478,7 +5993,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5490,7 +6005,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5503,7 +6018,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -5550,7 +6065,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +6077,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +6090,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -5599,7 +6114,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5611,7 +6126,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5624,7 +6139,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -5679,7 +6194,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5691,7 +6206,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5704,7 +6219,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -5733,7 +6248,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5745,7 +6260,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5758,7 +6273,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetLimit) GetName() string {
@@ -5793,7 +6308,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5805,7 +6320,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5818,7 +6333,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -5847,7 +6362,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +6374,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +6387,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -5907,7 +6422,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +6434,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +6447,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -5969,7 +6484,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5981,7 +6496,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5994,7 +6509,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetUser) GetName() string {
@@ -6031,7 +6546,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6558,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6571,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -6093,7 +6608,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6620,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6633,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetQueue) GetName() string {
@@ -6151,7 +6666,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6163,7 +6678,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6176,7 +6691,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -6224,7 +6739,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6236,7 +6751,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6249,7 +6764,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -6422,7 +6937,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6434,7 +6949,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6447,7 +6962,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -6475,7 +6990,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6487,7 +7002,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +7015,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetNode) GetId() string {
@@ -6555,7 +7070,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +7082,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6580,7 +7095,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -6608,7 +7123,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6620,7 +7135,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +7148,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NameCluster) GetId() string {
@@ -6682,7 +7197,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +7209,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +7222,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -6747,7 +7262,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6759,7 +7274,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6772,7 +7287,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Schedule) GetName() string {
@@ -6894,7 +7409,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6906,7 +7421,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6919,7 +7434,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -6973,7 +7488,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7500,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6998,7 +7513,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -7067,7 +7582,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7594,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7092,7 +7607,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -7118,7 +7633,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7130,7 +7645,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7143,7 +7658,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -7167,7 +7682,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7179,7 +7694,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7192,7 +7707,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -7240,7 +7755,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7767,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7780,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -7290,7 +7805,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7302,7 +7817,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7315,7 +7830,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -7363,7 +7878,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7375,7 +7890,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7388,7 +7903,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -7421,7 +7936,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7433,7 +7948,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7446,7 +7961,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -7530,7 +8045,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +8057,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7555,7 +8070,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -7637,7 +8152,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7649,7 +8164,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7662,7 +8177,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ApiKey) GetName() string {
@@ -7829,7 +8344,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7841,7 +8356,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7854,7 +8369,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -7931,7 +8446,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7943,7 +8458,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7956,7 +8471,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -8006,7 +8521,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8018,7 +8533,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8031,7 +8546,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -8058,7 +8573,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8070,7 +8585,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8083,7 +8598,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -8103,7 +8618,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8115,7 +8630,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8128,7 +8643,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *KeyUse) GetName() string {
@@ -8156,7 +8671,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8168,7 +8683,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8696,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Note) GetAction() string {
@@ -8207,7 +8722,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8734,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8747,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -8275,7 +8790,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +8802,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8815,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -8679,7 +9194,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8691,7 +9206,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8704,7 +9219,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -8731,7 +9246,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8743,7 +9258,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8756,7 +9271,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Param) GetKey() string {
@@ -8791,7 +9306,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +9318,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +9331,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -8884,7 +9399,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8896,7 +9411,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8909,7 +9424,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -8930,7 +9445,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8942,7 +9457,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8955,7 +9470,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -8982,21 +9497,23 @@ func (x *EnqueueOutcome) GetRefusal() *Refusal {
 type ClaimResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// refusal of the claim part of a finish.
-	Refusal       *Refusal `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	Empty         Empty    `protobuf:"varint,2,opt,name=empty,proto3,enum=fairlane.log.v1.Empty" json:"empty,omitempty"`
-	Fence         uint64   `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
-	Job           *Job     `protobuf:"bytes,4,opt,name=job,proto3" json:"job,omitempty"`
-	LeaseMs       int64    `protobuf:"varint,5,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
-	HeartbeatMs   int64    `protobuf:"varint,6,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
-	MaxRunMs      int64    `protobuf:"varint,7,opt,name=max_run_ms,json=maxRunMs,proto3" json:"max_run_ms,omitempty"`
-	Lane          uint32   `protobuf:"varint,8,opt,name=lane,proto3" json:"lane,omitempty"`
+	Refusal     *Refusal `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Empty       Empty    `protobuf:"varint,2,opt,name=empty,proto3,enum=fairlane.log.v1.Empty" json:"empty,omitempty"`
+	Fence       uint64   `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
+	Job         *Job     `protobuf:"bytes,4,opt,name=job,proto3" json:"job,omitempty"`
+	LeaseMs     int64    `protobuf:"varint,5,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	HeartbeatMs int64    `protobuf:"varint,6,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	MaxRunMs    int64    `protobuf:"varint,7,opt,name=max_run_ms,json=maxRunMs,proto3" json:"max_run_ms,omitempty"`
+	Lane        uint32   `protobuf:"varint,8,opt,name=lane,proto3" json:"lane,omitempty"`
+	// key_offset is that of the job's KeyOffset. Since rules 10.
+	KeyOffset     uint64 `protobuf:"varint,9,opt,name=key_offset,json=keyOffset,proto3" json:"key_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9008,7 +9525,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9021,7 +9538,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -9080,6 +9597,13 @@ func (x *ClaimResult) GetLane() uint32 {
 	return 0
 }
 
+func (x *ClaimResult) GetKeyOffset() uint64 {
+	if x != nil {
+		return x.KeyOffset
+	}
+	return 0
+}
+
 type HeartbeatResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Statuses      []ClaimStatus          `protobuf:"varint,1,rep,packed,name=statuses,proto3,enum=fairlane.log.v1.ClaimStatus" json:"statuses,omitempty"`
@@ -9091,7 +9615,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9103,7 +9627,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9116,7 +9640,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -9152,7 +9676,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9164,7 +9688,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9177,7 +9701,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -9217,7 +9741,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9229,7 +9753,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9242,7 +9766,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -9262,7 +9786,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9274,7 +9798,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9287,7 +9811,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -9318,7 +9842,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9330,7 +9854,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9343,7 +9867,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -9386,7 +9910,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9398,7 +9922,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9411,7 +9935,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -9436,15 +9960,25 @@ func (x *RetryResult) GetRepair() uint64 {
 }
 
 type SaveResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cancelled     bool                   `protobuf:"varint,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Cancelled bool                   `protobuf:"varint,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// Since rules 10.
+	Replay  bool          `protobuf:"varint,2,opt,name=replay,proto3" json:"replay,omitempty"`
+	Orders  []uint64      `protobuf:"varint,3,rep,packed,name=orders,proto3" json:"orders,omitempty"`
+	Waits   []*WaitStatus `protobuf:"bytes,4,rep,name=waits,proto3" json:"waits,omitempty"`
+	Renewed bool          `protobuf:"varint,5,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	HoldMs  int64         `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	// dropped: there was no room for output or an error.
+	Dropped bool `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	// retried names a step or a wait that has had another outcome since the checked signal was asked for.
+	Retried       string `protobuf:"bytes,8,opt,name=retried,proto3" json:"retried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveResult) Reset() {
 	*x = SaveResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9456,7 +9990,7 @@ func (x *SaveResult) String() string {
 func (*SaveResult) ProtoMessage() {}
 
 func (x *SaveResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9469,7 +10003,7 @@ func (x *SaveResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
 func (*SaveResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SaveResult) GetCancelled() bool {
@@ -9477,6 +10011,55 @@ func (x *SaveResult) GetCancelled() bool {
 		return x.Cancelled
 	}
 	return false
+}
+
+func (x *SaveResult) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
+func (x *SaveResult) GetOrders() []uint64 {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *SaveResult) GetWaits() []*WaitStatus {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *SaveResult) GetRenewed() bool {
+	if x != nil {
+		return x.Renewed
+	}
+	return false
+}
+
+func (x *SaveResult) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
+}
+
+func (x *SaveResult) GetDropped() bool {
+	if x != nil {
+		return x.Dropped
+	}
+	return false
+}
+
+func (x *SaveResult) GetRetried() string {
+	if x != nil {
+		return x.Retried
+	}
+	return ""
 }
 
 // ChildrenResult has the origins of the children before the first one that was refused.
@@ -9491,7 +10074,7 @@ type ChildrenResult struct {
 
 func (x *ChildrenResult) Reset() {
 	*x = ChildrenResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9503,7 +10086,7 @@ func (x *ChildrenResult) String() string {
 func (*ChildrenResult) ProtoMessage() {}
 
 func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9516,7 +10099,7 @@ func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChildrenResult.ProtoReflect.Descriptor instead.
 func (*ChildrenResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ChildrenResult) GetJobs() []uint64 {
@@ -9551,7 +10134,7 @@ type SignalResult struct {
 
 func (x *SignalResult) Reset() {
 	*x = SignalResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9563,7 +10146,7 @@ func (x *SignalResult) String() string {
 func (*SignalResult) ProtoMessage() {}
 
 func (x *SignalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9576,7 +10159,7 @@ func (x *SignalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalResult.ProtoReflect.Descriptor instead.
 func (*SignalResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SignalResult) GetStored() bool {
@@ -9609,7 +10192,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9621,7 +10204,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9634,7 +10217,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -9657,7 +10240,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9669,7 +10252,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9682,7 +10265,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -9717,7 +10300,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9729,7 +10312,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9742,7 +10325,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -9774,7 +10357,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9786,7 +10369,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9799,7 +10382,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -9855,7 +10438,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9867,7 +10450,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9880,7 +10463,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -9941,7 +10524,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9953,7 +10536,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10549,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -9990,7 +10573,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10002,7 +10585,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10015,7 +10598,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -10055,7 +10638,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10067,7 +10650,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10080,7 +10663,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -10099,7 +10682,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10111,7 +10694,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10707,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -10143,7 +10726,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10155,7 +10738,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10168,7 +10751,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -10238,7 +10821,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10250,7 +10833,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10263,7 +10846,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Job) GetId() uint64 {
@@ -10580,7 +11163,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10592,7 +11175,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10605,7 +11188,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Queue) GetName() string {
@@ -10658,7 +11241,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10670,7 +11253,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10683,7 +11266,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -10931,7 +11514,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\xbd\x03\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\xee\x03\n" +
 	"\x06Resume\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
 	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
@@ -10949,14 +11532,27 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\battached\x18\v \x01(\bR\battached\x122\n" +
 	"\x05costs\x18\f \x03(\v2\x1c.fairlane.log.v1.AttemptCostR\x05costs\x12\x1d\n" +
 	"\n" +
-	"total_cost\x18\r \x01(\x03R\ttotalCost\"?\n" +
+	"total_cost\x18\r \x01(\x03R\ttotalCost\x12/\n" +
+	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\"\x9b\x01\n" +
+	"\x06Replay\x12\x12\n" +
+	"\x04last\x18\x01 \x01(\x04R\x04last\x12\x18\n" +
+	"\asettled\x18\x02 \x01(\x04R\asettled\x12\x18\n" +
+	"\arecords\x18\x03 \x01(\rR\arecords\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1a\n" +
+	"\brenewals\x18\x05 \x01(\rR\brenewals\x12\x17\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\"\xd3\x01\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
-	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\";\n" +
+	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12\x1a\n" +
+	"\brecorded\x18\x03 \x01(\bR\brecorded\x12#\n" +
+	"\rother_signals\x18\x04 \x03(\tR\fotherSignals\x12\x14\n" +
+	"\x05sleep\x18\x05 \x01(\tR\x05sleep\x12!\n" +
+	"\ffor_children\x18\x06 \x01(\bR\vforChildren\x12\x18\n" +
+	"\awatched\x18\a \x03(\x04R\awatched\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
-	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xe2\x01\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xb4\x03\n" +
 	"\x0fSaveCheckpoints\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -10964,14 +11560,46 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vcheckpoints\x18\x04 \x03(\v2\x1e.fairlane.log.v1.NewCheckpointR\vcheckpoints\x12\x17\n" +
 	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01\x12\x1f\n" +
 	"\vstarts_step\x18\x06 \x01(\bR\n" +
-	"startsStepB\a\n" +
-	"\x05_cost\"\x8f\x01\n" +
+	"startsStep\x12\x16\n" +
+	"\x06replay\x18\a \x01(\bR\x06replay\x12.\n" +
+	"\x05waits\x18\b \x03(\v2\x18.fairlane.log.v1.NewWaitR\x05waits\x12\x16\n" +
+	"\x06echoed\x18\t \x03(\tR\x06echoed\x125\n" +
+	"\x06forget\x18\n" +
+	" \x01(\v2\x1d.fairlane.log.v1.ForgetErrorsR\x06forget\x129\n" +
+	"\n" +
+	"check_path\x18\v \x01(\v2\x1a.fairlane.log.v1.CheckPathR\tcheckPathB\a\n" +
+	"\x05_cost\"\x9f\x01\n" +
+	"\aNewWait\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\x12\x1a\n" +
+	"\bchildren\x18\x03 \x03(\x04R\bchildren\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x05 \x01(\tR\x06parent\x12\x17\n" +
+	"\aidle_ms\x18\x06 \x01(\x03R\x06idleMs\"&\n" +
+	"\fForgetErrors\x12\x16\n" +
+	"\x06raised\x18\x01 \x03(\x04R\x06raised\"Q\n" +
+	"\tCheckPath\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
+	"\askipped\x18\x02 \x03(\x04R\askipped\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\"\x90\x01\n" +
+	"\n" +
+	"WaitStatus\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x1b\n" +
+	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\x12!\n" +
+	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\"\xee\x01\n" +
 	"\rNewCheckpoint\x123\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x1f\n" +
 	"\vduration_ms\x18\x04 \x01(\x03R\n" +
-	"durationMs\"x\n" +
+	"durationMs\x12\x14\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
+	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"x\n" +
 	"\x0fEnqueueChildren\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x125\n" +
@@ -10982,11 +11610,14 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\tSignalJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\"@\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\"\x89\x01\n" +
 	"\aSuspend\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\"\x1d\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\x12\x14\n" +
+	"\x05waits\x18\x03 \x03(\x04R\x05waits\x12\x18\n" +
+	"\askipped\x18\x04 \x03(\x04R\askipped\x12\x17\n" +
+	"\abusy_ms\x18\x05 \x01(\x03R\x06busyMs\"\x1d\n" +
 	"\tSealBatch\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +
@@ -11461,7 +12092,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eEnqueueOutcome\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x122\n" +
-	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\x9d\x02\n" +
+	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xbc\x02\n" +
 	"\vClaimResult\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12,\n" +
 	"\x05empty\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.EmptyR\x05empty\x12\x14\n" +
@@ -11471,7 +12102,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\x06 \x01(\x03R\vheartbeatMs\x12\x1c\n" +
 	"\n" +
 	"max_run_ms\x18\a \x01(\x03R\bmaxRunMs\x12\x12\n" +
-	"\x04lane\x18\b \x01(\rR\x04lane\"\x83\x01\n" +
+	"\x04lane\x18\b \x01(\rR\x04lane\x12\x1d\n" +
+	"\n" +
+	"key_offset\x18\t \x01(\x04R\tkeyOffset\"\x83\x01\n" +
 	"\x0fHeartbeatResult\x128\n" +
 	"\bstatuses\x18\x01 \x03(\x0e2\x1c.fairlane.log.v1.ClaimStatusR\bstatuses\x12\x1a\n" +
 	"\bunlisted\x18\x02 \x03(\x04R\bunlisted\x12\x1a\n" +
@@ -11494,10 +12127,17 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\x04R\x06repair\"*\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\xf4\x01\n" +
 	"\n" +
 	"SaveResult\x12\x1c\n" +
-	"\tcancelled\x18\x01 \x01(\bR\tcancelled\"x\n" +
+	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12\x16\n" +
+	"\x06replay\x18\x02 \x01(\bR\x06replay\x12\x16\n" +
+	"\x06orders\x18\x03 \x03(\x04R\x06orders\x121\n" +
+	"\x05waits\x18\x04 \x03(\v2\x1b.fairlane.log.v1.WaitStatusR\x05waits\x12\x18\n" +
+	"\arenewed\x18\x05 \x01(\bR\arenewed\x12\x17\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\x12\x18\n" +
+	"\adropped\x18\a \x01(\bR\adropped\x12\x18\n" +
+	"\aretried\x18\b \x01(\tR\aretried\"x\n" +
 	"\x0eChildrenResult\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x122\n" +
 	"\arefusal\x18\x02 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x1e\n" +
@@ -11624,13 +12264,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
 	"\n" +
-	"WHEN_ENDED\x10\x02*\x9e\x01\n" +
+	"WHEN_ENDED\x10\x02*\xd3\x01\n" +
 	"\x0eCheckpointType\x12\x1f\n" +
 	"\x1bCHECKPOINT_TYPE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14CHECKPOINT_TYPE_STEP\x10\x01\x12\x1a\n" +
 	"\x16CHECKPOINT_TYPE_CURSOR\x10\x02\x12\x19\n" +
 	"\x15CHECKPOINT_TYPE_CHILD\x10\x03\x12\x1a\n" +
-	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04*Q\n" +
+	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04\x12\x19\n" +
+	"\x15CHECKPOINT_TYPE_ERROR\x10\x05\x12\x18\n" +
+	"\x14CHECKPOINT_TYPE_WAIT\x10\x06*Q\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MODE_ROUND_ROBIN\x10\x01\x12\r\n" +
@@ -11663,7 +12305,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10AUTH_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bAUTH_OFF\x10\x01\x12\r\n" +
 	"\tAUTH_WARN\x10\x02\x12\v\n" +
-	"\aAUTH_ON\x10\x03*\xee\x06\n" +
+	"\aAUTH_ON\x10\x03*\x87\a\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REASON_UNKNOWN_JOB\x10\x01\x12\x15\n" +
@@ -11700,7 +12342,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x13REASON_BATCH_CLOSED\x10\x1f\x12\x1a\n" +
 	"\x16REASON_UNIQUE_CONFLICT\x10 \x12\x1b\n" +
 	"\x17REASON_CHECKPOINT_LIMIT\x10!\x12\x18\n" +
-	"\x14REASON_JOB_CANCELLED\x10\"*\\\n" +
+	"\x14REASON_JOB_CANCELLED\x10\"\x12\x17\n" +
+	"\x13REASON_PATH_CHANGED\x10#*\\\n" +
 	"\x05Empty\x12\x15\n" +
 	"\x11EMPTY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rEMPTY_NOTHING\x10\x01\x12\x15\n" +
@@ -11755,7 +12398,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
@@ -11787,109 +12430,114 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Prerequisites)(nil),    // 27: fairlane.log.v1.Prerequisites
 	(*Lineage)(nil),          // 28: fairlane.log.v1.Lineage
 	(*Resume)(nil),           // 29: fairlane.log.v1.Resume
-	(*Suspension)(nil),       // 30: fairlane.log.v1.Suspension
-	(*AttemptCost)(nil),      // 31: fairlane.log.v1.AttemptCost
-	(*SaveCheckpoints)(nil),  // 32: fairlane.log.v1.SaveCheckpoints
-	(*NewCheckpoint)(nil),    // 33: fairlane.log.v1.NewCheckpoint
-	(*EnqueueChildren)(nil),  // 34: fairlane.log.v1.EnqueueChildren
-	(*NewChild)(nil),         // 35: fairlane.log.v1.NewChild
-	(*SignalJob)(nil),        // 36: fairlane.log.v1.SignalJob
-	(*Suspend)(nil),          // 37: fairlane.log.v1.Suspend
-	(*SealBatch)(nil),        // 38: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 39: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 40: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 41: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 42: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 43: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 44: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 45: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 46: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 47: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 48: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 49: fairlane.log.v1.Progress
-	(*Success)(nil),          // 50: fairlane.log.v1.Success
-	(*Failure)(nil),          // 51: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 52: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 53: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 54: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 55: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 56: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 57: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 58: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 59: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 60: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 61: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 62: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 63: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 64: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 65: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 66: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 67: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 68: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 69: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 70: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 71: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 72: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 73: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 74: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 75: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 76: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 77: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 78: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 79: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 80: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 81: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 82: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 83: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 84: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 85: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 86: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 87: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 88: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 89: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 90: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 91: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 92: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 93: fairlane.log.v1.Fire
-	(*Due)(nil),              // 94: fairlane.log.v1.Due
-	(*Secret)(nil),           // 95: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 96: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 97: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 98: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 99: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 100: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 101: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 102: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 103: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 104: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 105: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 106: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 107: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 108: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 109: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 110: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 111: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 112: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 113: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 114: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 115: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 116: fairlane.log.v1.RetryResult
-	(*SaveResult)(nil),       // 117: fairlane.log.v1.SaveResult
-	(*ChildrenResult)(nil),   // 118: fairlane.log.v1.ChildrenResult
-	(*SignalResult)(nil),     // 119: fairlane.log.v1.SignalResult
-	(*OutputResult)(nil),     // 120: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 121: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 122: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 123: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 124: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 125: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 126: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 127: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 128: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 129: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 130: fairlane.log.v1.Job
-	(*Queue)(nil),            // 131: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 132: fairlane.log.v1.Counts
+	(*Replay)(nil),           // 30: fairlane.log.v1.Replay
+	(*Suspension)(nil),       // 31: fairlane.log.v1.Suspension
+	(*AttemptCost)(nil),      // 32: fairlane.log.v1.AttemptCost
+	(*SaveCheckpoints)(nil),  // 33: fairlane.log.v1.SaveCheckpoints
+	(*NewWait)(nil),          // 34: fairlane.log.v1.NewWait
+	(*ForgetErrors)(nil),     // 35: fairlane.log.v1.ForgetErrors
+	(*CheckPath)(nil),        // 36: fairlane.log.v1.CheckPath
+	(*WaitStatus)(nil),       // 37: fairlane.log.v1.WaitStatus
+	(*NewCheckpoint)(nil),    // 38: fairlane.log.v1.NewCheckpoint
+	(*EnqueueChildren)(nil),  // 39: fairlane.log.v1.EnqueueChildren
+	(*NewChild)(nil),         // 40: fairlane.log.v1.NewChild
+	(*SignalJob)(nil),        // 41: fairlane.log.v1.SignalJob
+	(*Suspend)(nil),          // 42: fairlane.log.v1.Suspend
+	(*SealBatch)(nil),        // 43: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 44: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 45: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 46: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 47: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 48: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 49: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 50: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 51: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 52: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 53: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 54: fairlane.log.v1.Progress
+	(*Success)(nil),          // 55: fairlane.log.v1.Success
+	(*Failure)(nil),          // 56: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 57: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 58: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 59: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 60: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 61: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 62: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 63: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 64: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 65: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 66: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 67: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 68: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 69: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 70: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 71: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 72: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 73: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 74: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 75: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 76: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 77: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 78: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 79: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 80: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 81: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 82: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 83: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 84: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 85: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 86: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 87: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 88: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 89: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 90: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 91: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 92: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 93: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 94: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 95: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 96: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 97: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 98: fairlane.log.v1.Fire
+	(*Due)(nil),              // 99: fairlane.log.v1.Due
+	(*Secret)(nil),           // 100: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 101: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 102: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 103: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 104: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 105: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 106: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 107: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 108: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 109: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 110: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 111: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 112: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 113: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 114: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 115: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 116: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 117: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 118: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 119: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 120: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 121: fairlane.log.v1.RetryResult
+	(*SaveResult)(nil),       // 122: fairlane.log.v1.SaveResult
+	(*ChildrenResult)(nil),   // 123: fairlane.log.v1.ChildrenResult
+	(*SignalResult)(nil),     // 124: fairlane.log.v1.SignalResult
+	(*OutputResult)(nil),     // 125: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 126: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 127: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 128: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 129: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 130: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 131: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 132: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 133: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 134: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 135: fairlane.log.v1.Job
+	(*Queue)(nil),            // 136: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 137: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	19,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -11898,176 +12546,181 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	23,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	24,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	25,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	42,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	43,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	44,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	45,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	54,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	55,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	56,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	77,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	78,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	80,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	81,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	103, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	47,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	63,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	64,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	87,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	88,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	89,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	90,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	91,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	92,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	93,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	82,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	83,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	84,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	98,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	99,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	100, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	102, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	75,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	71,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	72,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	73,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	74,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	59,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	60,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	61,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	62,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	38,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
-	32,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
-	34,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
-	36,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
+	47,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	48,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	49,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	50,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	59,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	60,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	61,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	82,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	83,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	85,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	86,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	108, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	52,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	68,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	69,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	92,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	93,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	94,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	95,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	96,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	97,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	98,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	87,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	88,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	89,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	103, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	104, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	105, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	107, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	80,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	76,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	77,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	78,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	79,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	64,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	65,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	66,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	67,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	43,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	33,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
+	39,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
+	41,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
 	21,  // 48: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 49: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	1,   // 50: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
 	2,   // 51: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
 	15,  // 52: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
 	27,  // 53: fairlane.log.v1.Resume.children:type_name -> fairlane.log.v1.Prerequisites
-	30,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
-	31,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
-	33,  // 56: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
-	3,   // 57: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
-	35,  // 58: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
-	40,  // 59: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
-	26,  // 60: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	39,  // 61: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	41,  // 62: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	40,  // 63: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	50,  // 64: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	51,  // 65: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	52,  // 66: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	37,  // 67: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
-	53,  // 68: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	46,  // 69: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	48,  // 70: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	49,  // 71: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	57,  // 72: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	58,  // 73: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	58,  // 74: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	4,   // 75: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	26,  // 76: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	66,  // 77: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	66,  // 78: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	5,   // 79: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	67,  // 80: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	68,  // 81: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	69,  // 82: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	70,  // 83: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	70,  // 84: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	70,  // 85: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	70,  // 86: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	76,  // 87: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	65,  // 88: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	4,   // 89: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	26,  // 90: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	9,   // 91: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	79,  // 92: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	9,   // 93: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	6,   // 94: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	7,   // 95: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	40,  // 96: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	85,  // 97: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	86,  // 98: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	86,  // 99: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	94,  // 100: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	8,   // 101: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	95,  // 102: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	97,  // 103: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	96,  // 104: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	95,  // 105: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	101, // 106: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	106, // 107: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	105, // 108: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	107, // 109: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	108, // 110: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	110, // 111: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	111, // 112: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	112, // 113: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	113, // 114: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	114, // 115: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	116, // 116: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	127, // 117: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	128, // 118: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	129, // 119: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	120, // 120: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	122, // 121: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	124, // 122: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	125, // 123: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	126, // 124: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	76,  // 125: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	69,  // 126: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	115, // 127: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	117, // 128: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
-	118, // 129: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
-	119, // 130: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
-	10,  // 131: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	106, // 132: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	21,  // 133: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	109, // 134: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	105, // 135: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	105, // 136: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 137: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	130, // 138: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	12,  // 139: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	105, // 140: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 141: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	110, // 142: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	12,  // 143: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	15,  // 144: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	15,  // 145: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	105, // 146: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 147: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
-	121, // 148: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	12,  // 149: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	105, // 150: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	123, // 151: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	15,  // 152: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	105, // 153: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	13,  // 154: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	14,  // 155: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	96,  // 156: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	131, // 157: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	79,  // 158: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	15,  // 159: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	39,  // 160: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	26,  // 161: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	49,  // 162: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	17,  // 163: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	16,  // 164: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	41,  // 165: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	27,  // 166: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	28,  // 167: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
-	29,  // 168: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
-	65,  // 169: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	132, // 170: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	171, // [171:171] is the sub-list for method output_type
-	171, // [171:171] is the sub-list for method input_type
-	171, // [171:171] is the sub-list for extension type_name
-	171, // [171:171] is the sub-list for extension extendee
-	0,   // [0:171] is the sub-list for field type_name
+	31,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
+	32,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
+	30,  // 56: fairlane.log.v1.Resume.replay:type_name -> fairlane.log.v1.Replay
+	38,  // 57: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
+	34,  // 58: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
+	35,  // 59: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
+	36,  // 60: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
+	3,   // 61: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
+	40,  // 62: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
+	45,  // 63: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
+	26,  // 64: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	44,  // 65: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	46,  // 66: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	45,  // 67: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	55,  // 68: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	56,  // 69: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	57,  // 70: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	42,  // 71: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
+	58,  // 72: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	51,  // 73: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	53,  // 74: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	54,  // 75: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	62,  // 76: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	63,  // 77: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	63,  // 78: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	4,   // 79: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	26,  // 80: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	71,  // 81: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	71,  // 82: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	5,   // 83: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	72,  // 84: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	73,  // 85: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	74,  // 86: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	75,  // 87: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	75,  // 88: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	75,  // 89: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	75,  // 90: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	81,  // 91: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	70,  // 92: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	4,   // 93: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	26,  // 94: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	9,   // 95: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	84,  // 96: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	9,   // 97: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	6,   // 98: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	7,   // 99: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	45,  // 100: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	90,  // 101: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	91,  // 102: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	91,  // 103: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	99,  // 104: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	8,   // 105: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	100, // 106: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	102, // 107: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	101, // 108: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	100, // 109: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	106, // 110: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	111, // 111: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	110, // 112: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	112, // 113: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	113, // 114: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	115, // 115: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	116, // 116: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	117, // 117: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	118, // 118: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	119, // 119: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	121, // 120: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	132, // 121: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	133, // 122: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	134, // 123: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	125, // 124: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	127, // 125: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	129, // 126: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	130, // 127: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	131, // 128: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	81,  // 129: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	74,  // 130: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	120, // 131: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	122, // 132: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
+	123, // 133: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
+	124, // 134: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
+	10,  // 135: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	111, // 136: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	21,  // 137: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	114, // 138: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	110, // 139: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	110, // 140: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 141: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	135, // 142: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	12,  // 143: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	110, // 144: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 145: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	115, // 146: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	12,  // 147: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	15,  // 148: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	15,  // 149: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	37,  // 150: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
+	110, // 151: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 152: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
+	126, // 153: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	12,  // 154: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	110, // 155: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	128, // 156: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	15,  // 157: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	110, // 158: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	13,  // 159: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	14,  // 160: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	101, // 161: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	136, // 162: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	84,  // 163: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	15,  // 164: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	44,  // 165: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	26,  // 166: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	54,  // 167: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	17,  // 168: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	16,  // 169: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	46,  // 170: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	27,  // 171: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	28,  // 172: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	29,  // 173: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
+	70,  // 174: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	137, // 175: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	176, // [176:176] is the sub-list for method output_type
+	176, // [176:176] is the sub-list for method input_type
+	176, // [176:176] is the sub-list for extension type_name
+	176, // [176:176] is the sub-list for extension extendee
+	0,   // [0:176] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -12124,26 +12777,26 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_SignalJob)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[14].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[27].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[32].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 		(*Finish_Suspend)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[38].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[45].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[51].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[61].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[67].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[86].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[52].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[54].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[56].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[63].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[64].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[66].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[72].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[91].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -12173,7 +12826,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      18,
-			NumMessages:   115,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -596,7 +596,9 @@ type HeaderRecord struct {
 	// Since rules 8: how many job IDs up to last_job were skipped by restores and recoveries.
 	SkippedJobs uint64 `protobuf:"varint,22,opt,name=skipped_jobs,json=skippedJobs,proto3" json:"skipped_jobs,omitempty"`
 	// Since rules 8: the time to which the wall clock was last set back; 0: it never was.
-	ClockSetMs    int64 `protobuf:"varint,23,opt,name=clock_set_ms,json=clockSetMs,proto3" json:"clock_set_ms,omitempty"`
+	ClockSetMs int64 `protobuf:"varint,23,opt,name=clock_set_ms,json=clockSetMs,proto3" json:"clock_set_ms,omitempty"`
+	// Since rules 10, in ascending order.
+	KeyOffsets    []*KeyOffset `protobuf:"bytes,24,rep,name=key_offsets,json=keyOffsets,proto3" json:"key_offsets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -792,6 +794,74 @@ func (x *HeaderRecord) GetClockSetMs() int64 {
 	return 0
 }
 
+func (x *HeaderRecord) GetKeyOffsets() []*KeyOffset {
+	if x != nil {
+		return x.KeyOffsets
+	}
+	return nil
+}
+
+// KeyOffset makes the step keys of the jobs after after_job unique. It was drawn in epoch.
+type KeyOffset struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AfterJob      uint64                 `protobuf:"varint,1,opt,name=after_job,json=afterJob,proto3" json:"after_job,omitempty"`
+	Offset        uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyOffset) Reset() {
+	*x = KeyOffset{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyOffset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyOffset) ProtoMessage() {}
+
+func (x *KeyOffset) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyOffset.ProtoReflect.Descriptor instead.
+func (*KeyOffset) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeyOffset) GetAfterJob() uint64 {
+	if x != nil {
+		return x.AfterJob
+	}
+	return 0
+}
+
+func (x *KeyOffset) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *KeyOffset) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 type QueueRecord struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -809,7 +879,7 @@ type QueueRecord struct {
 
 func (x *QueueRecord) Reset() {
 	*x = QueueRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[1]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +891,7 @@ func (x *QueueRecord) String() string {
 func (*QueueRecord) ProtoMessage() {}
 
 func (x *QueueRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[1]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +904,7 @@ func (x *QueueRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRecord.ProtoReflect.Descriptor instead.
 func (*QueueRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{1}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *QueueRecord) GetName() string {
@@ -890,7 +960,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -902,7 +972,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -915,7 +985,7 @@ func (x *Owner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owner.ProtoReflect.Descriptor instead.
 func (*Owner) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Owner) GetUser() string {
@@ -944,7 +1014,7 @@ type ExclusionRecord struct {
 
 func (x *ExclusionRecord) Reset() {
 	*x = ExclusionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1026,7 @@ func (x *ExclusionRecord) String() string {
 func (*ExclusionRecord) ProtoMessage() {}
 
 func (x *ExclusionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1039,7 @@ func (x *ExclusionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExclusionRecord.ProtoReflect.Descriptor instead.
 func (*ExclusionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExclusionRecord) GetWorker() string {
@@ -1005,7 +1075,7 @@ type FinishRecord struct {
 
 func (x *FinishRecord) Reset() {
 	*x = FinishRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +1087,7 @@ func (x *FinishRecord) String() string {
 func (*FinishRecord) ProtoMessage() {}
 
 func (x *FinishRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +1100,7 @@ func (x *FinishRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRecord.ProtoReflect.Descriptor instead.
 func (*FinishRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *FinishRecord) GetHash() []byte {
@@ -1078,7 +1148,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1160,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1173,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *JobRecord) GetJob() *Job {
@@ -1158,7 +1228,7 @@ type AttemptErrors struct {
 
 func (x *AttemptErrors) Reset() {
 	*x = AttemptErrors{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1240,7 @@ func (x *AttemptErrors) String() string {
 func (*AttemptErrors) ProtoMessage() {}
 
 func (x *AttemptErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1253,7 @@ func (x *AttemptErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptErrors.ProtoReflect.Descriptor instead.
 func (*AttemptErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AttemptErrors) GetList() []*AttemptError {
@@ -1205,7 +1275,7 @@ type AttemptError struct {
 
 func (x *AttemptError) Reset() {
 	*x = AttemptError{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1287,7 @@ func (x *AttemptError) String() string {
 func (*AttemptError) ProtoMessage() {}
 
 func (x *AttemptError) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1300,7 @@ func (x *AttemptError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptError.ProtoReflect.Descriptor instead.
 func (*AttemptError) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AttemptError) GetAttempt() int32 {
@@ -1272,7 +1342,7 @@ type ClaimRecord struct {
 
 func (x *ClaimRecord) Reset() {
 	*x = ClaimRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1354,7 @@ func (x *ClaimRecord) String() string {
 func (*ClaimRecord) ProtoMessage() {}
 
 func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1367,7 @@ func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRecord.ProtoReflect.Descriptor instead.
 func (*ClaimRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ClaimRecord) GetFence() uint64 {
@@ -1378,7 +1448,7 @@ type Charges struct {
 
 func (x *Charges) Reset() {
 	*x = Charges{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1460,7 @@ func (x *Charges) String() string {
 func (*Charges) ProtoMessage() {}
 
 func (x *Charges) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1473,7 @@ func (x *Charges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Charges.ProtoReflect.Descriptor instead.
 func (*Charges) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Charges) GetCosts() []int64 {
@@ -1487,7 +1557,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1569,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1582,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SessionRecord) GetId() uint64 {
@@ -1667,7 +1737,7 @@ type AnswerRecord struct {
 
 func (x *AnswerRecord) Reset() {
 	*x = AnswerRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1749,7 @@ func (x *AnswerRecord) String() string {
 func (*AnswerRecord) ProtoMessage() {}
 
 func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1762,7 @@ func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerRecord.ProtoReflect.Descriptor instead.
 func (*AnswerRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AnswerRecord) GetSession() uint64 {
@@ -1738,7 +1808,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1750,7 +1820,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1763,7 +1833,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *KeyRecord) GetUser() string {
@@ -1819,7 +1889,7 @@ type TurnRecord struct {
 
 func (x *TurnRecord) Reset() {
 	*x = TurnRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1901,7 @@ func (x *TurnRecord) String() string {
 func (*TurnRecord) ProtoMessage() {}
 
 func (x *TurnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1914,7 @@ func (x *TurnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRecord.ProtoReflect.Descriptor instead.
 func (*TurnRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TurnRecord) GetUser() string {
@@ -1881,7 +1951,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +1963,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +1976,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UserRecord) GetName() string {
@@ -1942,7 +2012,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2024,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2037,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -2012,7 +2082,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2094,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2107,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -2172,7 +2242,7 @@ type DecisionRecord struct {
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2254,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2267,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -2382,7 +2452,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2464,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2477,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -2469,7 +2539,7 @@ type ScheduleRecord struct {
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2551,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2564,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -2636,7 +2706,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2718,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2731,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2742,7 +2812,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2754,7 +2824,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2767,7 +2837,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -2829,7 +2899,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2911,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2924,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -2964,7 +3034,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3046,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3059,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -3049,7 +3119,7 @@ type BypassRecord struct {
 
 func (x *BypassRecord) Reset() {
 	*x = BypassRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3131,7 @@ func (x *BypassRecord) String() string {
 func (*BypassRecord) ProtoMessage() {}
 
 func (x *BypassRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3144,7 @@ func (x *BypassRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
 func (*BypassRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BypassRecord) GetJob() uint64 {
@@ -3129,7 +3199,7 @@ type TrackRecord struct {
 
 func (x *TrackRecord) Reset() {
 	*x = TrackRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3211,7 @@ func (x *TrackRecord) String() string {
 func (*TrackRecord) ProtoMessage() {}
 
 func (x *TrackRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3224,7 @@ func (x *TrackRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
 func (*TrackRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TrackRecord) GetSession() uint64 {
@@ -3237,7 +3307,7 @@ type UserSettingsRecord struct {
 
 func (x *UserSettingsRecord) Reset() {
 	*x = UserSettingsRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3319,7 @@ func (x *UserSettingsRecord) String() string {
 func (*UserSettingsRecord) ProtoMessage() {}
 
 func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3332,7 @@ func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
 func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UserSettingsRecord) GetName() string {
@@ -3291,7 +3361,7 @@ type LimitRecord struct {
 
 func (x *LimitRecord) Reset() {
 	*x = LimitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3303,7 +3373,7 @@ func (x *LimitRecord) String() string {
 func (*LimitRecord) ProtoMessage() {}
 
 func (x *LimitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3316,7 +3386,7 @@ func (x *LimitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitRecord.ProtoReflect.Descriptor instead.
 func (*LimitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LimitRecord) GetName() string {
@@ -3351,7 +3421,7 @@ type OverrideRecord struct {
 
 func (x *OverrideRecord) Reset() {
 	*x = OverrideRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3433,7 @@ func (x *OverrideRecord) String() string {
 func (*OverrideRecord) ProtoMessage() {}
 
 func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3446,7 @@ func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRecord.ProtoReflect.Descriptor instead.
 func (*OverrideRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OverrideRecord) GetLimit() string {
@@ -3433,7 +3503,7 @@ type GateRecord struct {
 
 func (x *GateRecord) Reset() {
 	*x = GateRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3515,7 @@ func (x *GateRecord) String() string {
 func (*GateRecord) ProtoMessage() {}
 
 func (x *GateRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3528,7 @@ func (x *GateRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GateRecord.ProtoReflect.Descriptor instead.
 func (*GateRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GateRecord) GetLimit() string {
@@ -3587,7 +3657,7 @@ type BucketRecord struct {
 
 func (x *BucketRecord) Reset() {
 	*x = BucketRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3669,7 @@ func (x *BucketRecord) String() string {
 func (*BucketRecord) ProtoMessage() {}
 
 func (x *BucketRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3682,7 @@ func (x *BucketRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
 func (*BucketRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BucketRecord) GetAmount() int64 {
@@ -3664,7 +3734,7 @@ type LineRecord struct {
 
 func (x *LineRecord) Reset() {
 	*x = LineRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3746,7 @@ func (x *LineRecord) String() string {
 func (*LineRecord) ProtoMessage() {}
 
 func (x *LineRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3759,7 @@ func (x *LineRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
 func (*LineRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LineRecord) GetLine() string {
@@ -3739,7 +3809,7 @@ type AccountRecord struct {
 
 func (x *AccountRecord) Reset() {
 	*x = AccountRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +3821,7 @@ func (x *AccountRecord) String() string {
 func (*AccountRecord) ProtoMessage() {}
 
 func (x *AccountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +3834,7 @@ func (x *AccountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
 func (*AccountRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AccountRecord) GetUser() string {
@@ -3853,7 +3923,7 @@ type WarmRecord struct {
 
 func (x *WarmRecord) Reset() {
 	*x = WarmRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3865,7 +3935,7 @@ func (x *WarmRecord) String() string {
 func (*WarmRecord) ProtoMessage() {}
 
 func (x *WarmRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3878,7 +3948,7 @@ func (x *WarmRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
 func (*WarmRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WarmRecord) GetSession() uint64 {
@@ -3921,7 +3991,7 @@ type OvertakenRecord struct {
 
 func (x *OvertakenRecord) Reset() {
 	*x = OvertakenRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3933,7 +4003,7 @@ func (x *OvertakenRecord) String() string {
 func (*OvertakenRecord) ProtoMessage() {}
 
 func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3946,7 +4016,7 @@ func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OvertakenRecord.ProtoReflect.Descriptor instead.
 func (*OvertakenRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OvertakenRecord) GetJob() uint64 {
@@ -3990,7 +4060,7 @@ type LimitHoldRecord struct {
 
 func (x *LimitHoldRecord) Reset() {
 	*x = LimitHoldRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4072,7 @@ func (x *LimitHoldRecord) String() string {
 func (*LimitHoldRecord) ProtoMessage() {}
 
 func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4085,7 @@ func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitHoldRecord.ProtoReflect.Descriptor instead.
 func (*LimitHoldRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LimitHoldRecord) GetLimit() string {
@@ -4116,7 +4186,7 @@ type EdgeRecord struct {
 
 func (x *EdgeRecord) Reset() {
 	*x = EdgeRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4198,7 @@ func (x *EdgeRecord) String() string {
 func (*EdgeRecord) ProtoMessage() {}
 
 func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4211,7 @@ func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
 func (*EdgeRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EdgeRecord) GetPrerequisite() uint64 {
@@ -4192,7 +4262,7 @@ type FollowUpRecord struct {
 
 func (x *FollowUpRecord) Reset() {
 	*x = FollowUpRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4204,7 +4274,7 @@ func (x *FollowUpRecord) String() string {
 func (*FollowUpRecord) ProtoMessage() {}
 
 func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4217,7 +4287,7 @@ func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
 func (*FollowUpRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FollowUpRecord) GetNumber() uint64 {
@@ -4292,7 +4362,7 @@ type VisitRecord struct {
 
 func (x *VisitRecord) Reset() {
 	*x = VisitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4304,7 +4374,7 @@ func (x *VisitRecord) String() string {
 func (*VisitRecord) ProtoMessage() {}
 
 func (x *VisitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4317,7 +4387,7 @@ func (x *VisitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitRecord.ProtoReflect.Descriptor instead.
 func (*VisitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *VisitRecord) GetNumber() uint64 {
@@ -4432,7 +4502,7 @@ type RepairRecord struct {
 
 func (x *RepairRecord) Reset() {
 	*x = RepairRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4514,7 @@ func (x *RepairRecord) String() string {
 func (*RepairRecord) ProtoMessage() {}
 
 func (x *RepairRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4457,7 +4527,7 @@ func (x *RepairRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRecord.ProtoReflect.Descriptor instead.
 func (*RepairRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RepairRecord) GetNumber() uint64 {
@@ -4507,14 +4577,33 @@ type CheckpointRecord struct {
 	// timed_out: the signal did not arrive. That counts only for job, and not for its retry.
 	TimedOut bool `protobuf:"varint,11,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// by sent the signal, as Command.by.
-	By            string `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
+	// Since rules 10. The first six are as in the API's JobCheckpoint.
+	Number uint64 `protobuf:"varint,13,opt,name=number,proto3" json:"number,omitempty"`
+	Order  uint64 `protobuf:"varint,14,opt,name=order,proto3" json:"order,omitempty"`
+	After  uint64 `protobuf:"varint,15,opt,name=after,proto3" json:"after,omitempty"`
+	Parent string `protobuf:"bytes,16,opt,name=parent,proto3" json:"parent,omitempty"`
+	Output []byte `protobuf:"bytes,17,opt,name=output,proto3" json:"output,omitempty"`
+	Echoed bool   `protobuf:"varint,18,opt,name=echoed,proto3" json:"echoed,omitempty"`
+	// forgotten is the order of the first settled outcome that was forgotten, and forgotten_at the
+	// job's latest order when that last happened.
+	Forgotten   uint64 `protobuf:"varint,19,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	ForgottenAt uint64 `protobuf:"varint,20,opt,name=forgotten_at,json=forgottenAt,proto3" json:"forgotten_at,omitempty"`
+	// spared: the error has outlived one failure, because a signal depends on it.
+	Spared bool `protobuf:"varint,21,opt,name=spared,proto3" json:"spared,omitempty"`
+	// due_ms and children say when a wait is over. failed: it timed out, or a child was unsuccessful.
+	// The attempt of a wait is the latest one that it suspended.
+	DueMs         int64    `protobuf:"varint,22,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	Children      []uint64 `protobuf:"varint,23,rep,packed,name=children,proto3" json:"children,omitempty"`
+	Failed        bool     `protobuf:"varint,24,opt,name=failed,proto3" json:"failed,omitempty"`
+	IdleMs        int64    `protobuf:"varint,25,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4526,7 +4615,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4539,7 +4628,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CheckpointRecord) GetOwner() uint64 {
@@ -4626,6 +4715,97 @@ func (x *CheckpointRecord) GetBy() string {
 	return ""
 }
 
+func (x *CheckpointRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *CheckpointRecord) GetOutput() []byte {
+	if x != nil {
+		return x.Output
+	}
+	return nil
+}
+
+func (x *CheckpointRecord) GetEchoed() bool {
+	if x != nil {
+		return x.Echoed
+	}
+	return false
+}
+
+func (x *CheckpointRecord) GetForgotten() uint64 {
+	if x != nil {
+		return x.Forgotten
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetForgottenAt() uint64 {
+	if x != nil {
+		return x.ForgottenAt
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetSpared() bool {
+	if x != nil {
+		return x.Spared
+	}
+	return false
+}
+
+func (x *CheckpointRecord) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetChildren() []uint64 {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *CheckpointRecord) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *CheckpointRecord) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -4636,7 +4816,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4648,7 +4828,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4841,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -4682,7 +4862,7 @@ var File_fairlane_log_v1_record_proto protoreflect.FileDescriptor
 
 const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"\x1cfairlane/log/v1/record.proto\x12\x0ffairlane.log.v1\x1a\x1bfairlane/log/v1/batch.proto\"\xf0\x05\n" +
+	"\x1cfairlane/log/v1/record.proto\x12\x0ffairlane.log.v1\x1a\x1bfairlane/log/v1/batch.proto\"\xad\x06\n" +
 	"\fHeaderRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +
@@ -4713,7 +4893,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x10deleted_revision\x18\x15 \x01(\x04R\x0fdeletedRevision\x12!\n" +
 	"\fskipped_jobs\x18\x16 \x01(\x04R\vskippedJobs\x12 \n" +
 	"\fclock_set_ms\x18\x17 \x01(\x03R\n" +
-	"clockSetMs\"\xe7\x01\n" +
+	"clockSetMs\x12;\n" +
+	"\vkey_offsets\x18\x18 \x03(\v2\x1a.fairlane.log.v1.KeyOffsetR\n" +
+	"keyOffsets\"V\n" +
+	"\tKeyOffset\x12\x1b\n" +
+	"\tafter_job\x18\x01 \x01(\x04R\bafterJob\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\xe7\x01\n" +
 	"\vQueueRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -5068,7 +5254,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vrefused_job\x18\x03 \x01(\x04R\n" +
 	"refusedJob\x122\n" +
-	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xce\x02\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\x97\x05\n" +
 	"\x10CheckpointRecord\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x123\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
@@ -5083,7 +5269,20 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05child\x18\n" +
 	" \x01(\x04R\x05child\x12\x1b\n" +
 	"\ttimed_out\x18\v \x01(\bR\btimedOut\x12\x0e\n" +
-	"\x02by\x18\f \x01(\tR\x02by\"=\n" +
+	"\x02by\x18\f \x01(\tR\x02by\x12\x16\n" +
+	"\x06number\x18\r \x01(\x04R\x06number\x12\x14\n" +
+	"\x05order\x18\x0e \x01(\x04R\x05order\x12\x14\n" +
+	"\x05after\x18\x0f \x01(\x04R\x05after\x12\x16\n" +
+	"\x06parent\x18\x10 \x01(\tR\x06parent\x12\x16\n" +
+	"\x06output\x18\x11 \x01(\fR\x06output\x12\x16\n" +
+	"\x06echoed\x18\x12 \x01(\bR\x06echoed\x12\x1c\n" +
+	"\tforgotten\x18\x13 \x01(\x04R\tforgotten\x12!\n" +
+	"\fforgotten_at\x18\x14 \x01(\x04R\vforgottenAt\x12\x16\n" +
+	"\x06spared\x18\x15 \x01(\bR\x06spared\x12\x15\n" +
+	"\x06due_ms\x18\x16 \x01(\x03R\x05dueMs\x12\x1a\n" +
+	"\bchildren\x18\x17 \x03(\x04R\bchildren\x12\x16\n" +
+	"\x06failed\x18\x18 \x01(\bR\x06failed\x12\x17\n" +
+	"\aidle_ms\x18\x19 \x01(\x03R\x06idleMs\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\t\n" +
@@ -5196,7 +5395,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -5205,113 +5404,115 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(VisitKind)(0),             // 4: fairlane.log.v1.VisitKind
 	(RetryScope)(0),            // 5: fairlane.log.v1.RetryScope
 	(*HeaderRecord)(nil),       // 6: fairlane.log.v1.HeaderRecord
-	(*QueueRecord)(nil),        // 7: fairlane.log.v1.QueueRecord
-	(*Owner)(nil),              // 8: fairlane.log.v1.Owner
-	(*ExclusionRecord)(nil),    // 9: fairlane.log.v1.ExclusionRecord
-	(*FinishRecord)(nil),       // 10: fairlane.log.v1.FinishRecord
-	(*JobRecord)(nil),          // 11: fairlane.log.v1.JobRecord
-	(*AttemptErrors)(nil),      // 12: fairlane.log.v1.AttemptErrors
-	(*AttemptError)(nil),       // 13: fairlane.log.v1.AttemptError
-	(*ClaimRecord)(nil),        // 14: fairlane.log.v1.ClaimRecord
-	(*Charges)(nil),            // 15: fairlane.log.v1.Charges
-	(*SessionRecord)(nil),      // 16: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),       // 17: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),          // 18: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),         // 19: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),         // 20: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 21: fairlane.log.v1.Steps
-	(*Step)(nil),               // 22: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 23: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 24: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 25: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 26: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 27: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 28: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 29: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 30: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 31: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 32: fairlane.log.v1.UserSettingsRecord
-	(*LimitRecord)(nil),        // 33: fairlane.log.v1.LimitRecord
-	(*OverrideRecord)(nil),     // 34: fairlane.log.v1.OverrideRecord
-	(*GateRecord)(nil),         // 35: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 36: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 37: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 38: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 39: fairlane.log.v1.WarmRecord
-	(*OvertakenRecord)(nil),    // 40: fairlane.log.v1.OvertakenRecord
-	(*LimitHoldRecord)(nil),    // 41: fairlane.log.v1.LimitHoldRecord
-	(*EdgeRecord)(nil),         // 42: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 43: fairlane.log.v1.FollowUpRecord
-	(*VisitRecord)(nil),        // 44: fairlane.log.v1.VisitRecord
-	(*RepairRecord)(nil),       // 45: fairlane.log.v1.RepairRecord
-	(*CheckpointRecord)(nil),   // 46: fairlane.log.v1.CheckpointRecord
-	(*EndRecord)(nil),          // 47: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 48: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 49: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 50: fairlane.log.v1.State
-	(*Job)(nil),                // 51: fairlane.log.v1.Job
-	(*Lane)(nil),               // 52: fairlane.log.v1.Lane
-	(*Result)(nil),             // 53: fairlane.log.v1.Result
-	(Reason)(0),                // 54: fairlane.log.v1.Reason
-	(Mode)(0),                  // 55: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 56: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 57: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 58: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 59: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 60: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 61: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 62: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 63: fairlane.log.v1.LimitNumbers
-	(CheckpointType)(0),        // 64: fairlane.log.v1.CheckpointType
+	(*KeyOffset)(nil),          // 7: fairlane.log.v1.KeyOffset
+	(*QueueRecord)(nil),        // 8: fairlane.log.v1.QueueRecord
+	(*Owner)(nil),              // 9: fairlane.log.v1.Owner
+	(*ExclusionRecord)(nil),    // 10: fairlane.log.v1.ExclusionRecord
+	(*FinishRecord)(nil),       // 11: fairlane.log.v1.FinishRecord
+	(*JobRecord)(nil),          // 12: fairlane.log.v1.JobRecord
+	(*AttemptErrors)(nil),      // 13: fairlane.log.v1.AttemptErrors
+	(*AttemptError)(nil),       // 14: fairlane.log.v1.AttemptError
+	(*ClaimRecord)(nil),        // 15: fairlane.log.v1.ClaimRecord
+	(*Charges)(nil),            // 16: fairlane.log.v1.Charges
+	(*SessionRecord)(nil),      // 17: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 18: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 19: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 20: fairlane.log.v1.TurnRecord
+	(*UserRecord)(nil),         // 21: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 22: fairlane.log.v1.Steps
+	(*Step)(nil),               // 23: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 24: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 25: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 26: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 27: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 28: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 29: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 30: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 31: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 32: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 33: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 34: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 35: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 36: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 37: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 38: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 39: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 40: fairlane.log.v1.WarmRecord
+	(*OvertakenRecord)(nil),    // 41: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 42: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 43: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 44: fairlane.log.v1.FollowUpRecord
+	(*VisitRecord)(nil),        // 45: fairlane.log.v1.VisitRecord
+	(*RepairRecord)(nil),       // 46: fairlane.log.v1.RepairRecord
+	(*CheckpointRecord)(nil),   // 47: fairlane.log.v1.CheckpointRecord
+	(*EndRecord)(nil),          // 48: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 49: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 50: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 51: fairlane.log.v1.State
+	(*Job)(nil),                // 52: fairlane.log.v1.Job
+	(*Lane)(nil),               // 53: fairlane.log.v1.Lane
+	(*Result)(nil),             // 54: fairlane.log.v1.Result
+	(Reason)(0),                // 55: fairlane.log.v1.Reason
+	(Mode)(0),                  // 56: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 57: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 58: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 59: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 60: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 61: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 62: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 63: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 64: fairlane.log.v1.LimitNumbers
+	(CheckpointType)(0),        // 65: fairlane.log.v1.CheckpointType
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	48, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	49, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
-	8,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	50, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	51, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
-	9,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
-	10, // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
-	10, // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
-	12, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
-	13, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
-	15, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	52, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	53, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	22, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	54, // 15: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
-	55, // 16: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	1,  // 17: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	56, // 18: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	26, // 19: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	50, // 20: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	57, // 21: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	2,  // 22: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	3,  // 23: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	58, // 24: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	59, // 25: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	60, // 26: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	61, // 27: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	62, // 28: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	62, // 29: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	63, // 30: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	62, // 31: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	36, // 32: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	36, // 33: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	50, // 34: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
-	50, // 35: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
-	4,  // 36: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
-	50, // 37: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
-	50, // 38: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
-	5,  // 39: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
-	58, // 40: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	64, // 41: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	49, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	7,  // 1: fairlane.log.v1.HeaderRecord.key_offsets:type_name -> fairlane.log.v1.KeyOffset
+	50, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	9,  // 3: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
+	51, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	52, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	10, // 6: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
+	11, // 7: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
+	11, // 8: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
+	13, // 9: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
+	14, // 10: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
+	16, // 11: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
+	53, // 12: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	54, // 13: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	23, // 14: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 15: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	55, // 16: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	56, // 17: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 18: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	57, // 19: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	27, // 20: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	51, // 21: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	58, // 22: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 23: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 24: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	59, // 25: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	60, // 26: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	61, // 27: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	62, // 28: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	63, // 29: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	63, // 30: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	64, // 31: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	63, // 32: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	37, // 33: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	37, // 34: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	51, // 35: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	51, // 36: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	4,  // 37: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
+	51, // 38: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	51, // 39: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	5,  // 40: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
+	59, // 41: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	65, // 42: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -5320,14 +5521,14 @@ func file_fairlane_log_v1_record_proto_init() {
 		return
 	}
 	file_fairlane_log_v1_batch_proto_init()
-	file_fairlane_log_v1_record_proto_msgTypes[16].OneofWrappers = []any{}
+	file_fairlane_log_v1_record_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
