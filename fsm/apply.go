@@ -23,6 +23,7 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 			m.adoptLinks()
 		}
 	}
+	m.drawKeyOffset(b.GetLeadership())
 	leaseBefore := m.lease
 	m.advanceClocks(b)
 	commands := b.GetCommands()

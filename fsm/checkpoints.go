@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -37,7 +39,7 @@ func sizeOf(c *checkpoint) int64 {
 	if c == nil {
 		return 0
 	}
-	return int64(CheckpointOverhead + len(c.Name) + len(c.Value))
+	return int64(CheckpointOverhead + len(c.Name) + len(c.Value) + len(c.Parent) + len(c.Output) + awaitedChildBytes*len(c.Children))
 }
 
 func ownerOf(j *logv1.Job) uint64 { return cmp.Or(j.Resume.GetOwner(), originOf(j)) }
@@ -48,7 +50,7 @@ func editResume(j *logv1.Job) *logv1.Resume {
 	r := j.Resume
 	j.Resume = &logv1.Resume{Owner: r.GetOwner(), Checkpoints: r.GetCheckpoints(), Bytes: r.GetBytes(), Resumes: r.GetResumes(),
 		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
-		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost()}
+		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay()}
 	return j.Resume
 }
 
@@ -58,14 +60,17 @@ func (f *facts) checkpointOf(j *logv1.Job, of logv1.CheckpointType, name string)
 	return c
 }
 
-func checkCheckpoint(name string, value []byte) *logv1.Refusal {
+func checkCheckpoint(of logv1.CheckpointType, name string, value []byte) *logv1.Refusal {
 	if len(value) > MaxCheckpointValueBytes {
 		return invalid("value", strconv.Itoa(len(value)), "at most 262144 bytes")
+	}
+	if of >= errorCheckpoint {
+		return checkText("name", name, 1, MaxReplayNameBytes)
 	}
 	return checkText("name", name, 1, MaxCheckpointNameBytes)
 }
 
-func checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
+func (m *machine) checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
 	if n := len(s.GetCheckpoints()); n > MaxJobsAtOnce {
 		return invalid("checkpoints", strconv.Itoa(n), "at most 1000")
 	}
@@ -77,18 +82,20 @@ func checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
 	for _, c := range s.GetCheckpoints() {
 		k := key{c.GetType(), c.GetName()}
 		switch {
-		case k.of != stepCheckpoint && k.of != cursorCheckpoint:
+		case k.of != stepCheckpoint && k.of != cursorCheckpoint && (k.of != errorCheckpoint || m.rules < ReplayRules):
 			return invalid("type", k.of.String(), "a step or a cursor")
 		case seen[k]:
 			return invalid("name", k.name, "each name once in a request")
 		}
 		duration := c.GetDurationMs()
-		if refusal := firstOf(checkCheckpoint(k.name, c.GetValue()), within("duration_ms", &duration, 0, mostMillis)); refusal != nil {
+		refusal := firstOf(checkCheckpoint(k.of, k.name, c.GetValue()), within("duration_ms", &duration, 0, mostMillis),
+			checkCount("output", len(c.GetOutput()), MaxCheckpointValueBytes), checkCall(c.GetParent(), c.GetIdleMs()))
+		if refusal != nil {
 			return refusal
 		}
 		seen[k] = true
 	}
-	return within("cost", s.Cost, 0, MaxAmount)
+	return firstOf(within("cost", s.Cost, 0, MaxAmount), checkReplay(s))
 }
 
 // resumingClaim finds a live claim of a session, which has thereby shown that it can resume jobs.
@@ -129,7 +136,7 @@ func DropResumable(c *logv1.Command) {
 }
 
 func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
-	if res.Refusal = checkSave(s); res.Refusal != nil {
+	if res.Refusal = m.checkSave(s); res.Refusal != nil {
 		return
 	}
 	c, old, refusal := m.resumingClaim(s.GetSession(), s.GetFence())
@@ -143,13 +150,21 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 		m.put(old, rec)
 		old = rec
 	}
+	out := &logv1.SaveResult{Cancelled: old.Job.State == cancelled, Replay: m.rules >= ReplayRules}
+	if out.Replay {
+		out.Orders = make([]uint64, len(s.GetCheckpoints()))
+	}
 	// A cancelled attempt can outlive its job's place, and then saves for the retry that waits for it.
 	if heir, ok := m.current(c.job); ok && (heir.Job.Id == c.job || !isFinal(heir.Job.State) && ownerOf(heir.Job) == ownerOf(old.Job)) {
-		if res.Refusal = m.saveFor(heir, old.Job, s); res.Refusal != nil {
-			return
+		if out.Replay {
+			res.Refusal = m.saveInOrder(heir, old.Job, s, out)
+		} else {
+			res.Refusal = m.saveFor(heir, old.Job, s)
 		}
 	}
-	res.Value = &logv1.Result_Save{Save: &logv1.SaveResult{Cancelled: old.Job.State == cancelled}}
+	if res.Refusal == nil {
+		res.Value = &logv1.Result_Save{Save: out}
+	}
 }
 
 // saveFor stores all checkpoints of a command for a current job, or none. saver is the job of the claim.
@@ -180,7 +195,8 @@ func (m *machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoint
 
 // withinCheckpointLimits checks more checkpoints against the limits of one job.
 func withinCheckpointLimits(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
-	switch count, bytes := j.Resume.GetCheckpoints(), j.Resume.GetBytes(); {
+	r := j.Resume
+	switch count, bytes := r.GetCheckpoints()-r.GetReplay().GetRecords(), r.GetBytes()-r.GetReplay().GetBytes(); {
 	case added > 0 && count+added > MaxCheckpoints:
 		return checkpointLimit(j, "count", int64(count+added), MaxCheckpoints)
 	case grown > 0 && bytes+grown > MaxCheckpointBytes:
@@ -193,11 +209,19 @@ func checkpointLimit(j *logv1.Job, limit string, value, most int64) *logv1.Refus
 	return refuse(logv1.Reason_REASON_CHECKPOINT_LIMIT, "job", number(j.Id), "limit", limit, "value", decimal(value), "most", decimal(most))
 }
 
-// roomForCheckpoints checks more checkpoints against every limit. Quotas and the reserve count only
-// other checkpoints against them, so that a backlog cannot block the jobs that would drain it.
+// roomForCheckpoints checks more checkpoints against every limit.
 func (m *machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
-	if refusal := withinCheckpointLimits(j, added, grown); refusal != nil || grown <= 0 {
+	if refusal := withinCheckpointLimits(j, added, grown); refusal != nil {
 		return refusal
+	}
+	return m.quotaForCheckpoints(j, added, grown)
+}
+
+// quotaForCheckpoints counts only other checkpoints against quotas and the reserve, so that a backlog
+// cannot block the jobs that would drain it.
+func (m *machine) quotaForCheckpoints(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
+	if grown <= 0 {
+		return nil
 	}
 	const quota = "max_bytes_for_checkpoints"
 	who, held, size := m.partyOf(nil, j.By, j.User), m.ledger.checkpoints, grown+int64(added)*checkpointRecordBytes
@@ -218,20 +242,37 @@ func (m *machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *l
 
 // storeCheckpoints completes and stores checkpoints for the edit of a current job that has not settled.
 func (m *machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
-	r := editResume(j)
-	r.Resumes = true
-	var grown int64
+	var g growthOfSave
 	for _, c := range list {
-		c.Owner, c.SavedMs = ownerOf(j), m.wall
-		was, replaced := m.checkpoints.Set(c)
-		if grown += sizeOf(c) - sizeOf(was); !replaced {
-			r.Checkpoints++
-			m.bytes += checkpointRecordBytes
-		}
+		c.Owner, c.SavedMs = ownerOf(j), cmp.Or(c.SavedMs, m.wall)
+		was, _ := m.checkpoints.Set(c)
+		g = g.with(c, was)
 	}
-	r.Bytes += grown
-	m.bytes += grown
-	m.ledger.countCheckpoints(j, grown)
+	m.countSaved(j, g, 1)
+}
+
+// changeCheckpoint replaces a stored checkpoint of an edit with a changed copy.
+func (m *machine) changeCheckpoint(j *logv1.Job, c *checkpoint, change func(*checkpoint)) {
+	c = proto.CloneOf(c)
+	change(c)
+	m.storeCheckpoints(j, c)
+}
+
+func (m *machine) removeCheckpoint(j *logv1.Job, c *checkpoint) {
+	m.checkpoints.Delete(c)
+	m.countSaved(j, growthOfSave{}.with(c, nil), -1)
+}
+
+// countSaved counts checkpoints that were stored or, with a sign of -1, removed.
+func (m *machine) countSaved(j *logv1.Job, g growthOfSave, sign int64) {
+	if g.records != 0 || g.replay != 0 {
+		r := editReplay(j)
+		r.Records, r.Bytes = uint32(int64(r.Records)+sign*int64(g.records)), r.Bytes+sign*g.replay
+	}
+	r := editResume(j)
+	r.Resumes, r.Checkpoints, r.Bytes = true, uint32(int64(r.Checkpoints)+sign*int64(g.count)), r.Bytes+sign*g.bytes
+	m.bytes += sign * (g.bytes + int64(g.count)*checkpointRecordBytes)
+	m.ledger.countCheckpoints(j, sign*g.bytes)
 	m.noteCounts(j.Id)
 }
 
@@ -264,11 +305,15 @@ func (m *machine) deleteCheckpoints(owner uint64, most int) (deleted int, done b
 
 // endResume is for the edit of a job that becomes final. An unsuccessful job keeps its checkpoints.
 func (m *machine) endResume(j *logv1.Job) {
+	if r := j.Resume.GetReplay(); j.State == failed && r.GetSpared() { // or a manual retry would only repeat the failure
+		editReplay(j).Spared = false
+		m.forgetErrors(j, anyCheckpoint)
+	}
 	r := editResume(j)
 	if r.Suspension = nil; j.State == succeeded {
 		m.dropCheckpoints(j)
 		m.ledger.countCheckpoints(j, -r.Bytes)
-		r.Checkpoints, r.Bytes = 0, 0
+		r.Checkpoints, r.Bytes, r.Replay = 0, 0, nil
 	}
 }
 
@@ -281,6 +326,7 @@ func inheritedResume(was *logv1.Job, id uint64, fresh bool) *logv1.Resume {
 		next.Owner = id
 	case r.GetOwner() != 0 || r.GetResumes() || r.GetParent() != 0:
 		next.Owner, next.Checkpoints, next.Bytes, next.Resumes, next.Children = r.Owner, r.Checkpoints, r.Bytes, r.Resumes, r.Children
+		next.Replay = inheritedReplay(r.Replay)
 	default:
 		return nil
 	}
@@ -292,7 +338,7 @@ func (m *machine) putReplaced(old, rec *jobRec) {
 	j, bytes := rec.Job, old.Job.Resume.GetBytes()
 	if j.Resume != nil {
 		r := editResume(j)
-		r.Checkpoints, r.Bytes, r.Attached = 0, 0, false
+		r.Checkpoints, r.Bytes, r.Replay, r.Attached = 0, 0, nil, false
 	}
 	m.put(old, rec)
 	switch {

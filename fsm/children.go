@@ -79,7 +79,7 @@ func (m *machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 // enqueueChild returns the origin of the child with a name, which it creates unless there is one.
 func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *logv1.Refusal) {
 	parent, kind := old.Job, child.GetJob().GetKind()
-	if refusal := checkCheckpoint(child.GetName(), nil); refusal != nil {
+	if refusal := checkCheckpoint(childCheckpoint, child.GetName(), nil); refusal != nil {
 		return 0, refusal
 	}
 	if known := m.checkpointOf(parent, childCheckpoint, child.GetName()); known != nil {
@@ -182,7 +182,7 @@ func (m *machine) tellParent(origin uint64, outcome logv1.State) {
 	counts := editChildren(j)
 	*counterOf(counts, was.outcome)--
 	*counterOf(counts, outcome)++
-	if awaitsChildren(j) && counts.Unfinished == 0 {
+	if awaitsChildren(j) && (counts.Unfinished == 0 || outcome != none && slices.Contains(j.Resume.Suspension.Watched, origin)) {
 		by := m.batch.by
 		m.batch.by = "" // whoever ended the child did nothing to the parent
 		m.resume(old, rec, logv1.StepKind_STEP_KIND_CHILDREN_ENDED)

@@ -158,6 +158,7 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	d.Mode, d.AccountMs = mode, aheadMs
 	m.jobEvent(JobClaimed, j)
 	out.Fence, out.Job, out.LeaseMs, out.HeartbeatMs, out.MaxRunMs = fence, j, c.lease, l.heartbeat(), maxRun
+	out.KeyOffset = m.keyOffsetOf(j)
 }
 
 // enlistClaim builds the derived parts of a live claim: slot, memory, limits, timer, coordinator.

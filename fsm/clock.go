@@ -70,7 +70,7 @@ func (m *machine) runTimers() {
 	m.runStamps(&m.dues, m.wall, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
 		if IsSuspended(old.Job) {
-			m.timeOutSignal(old)
+			m.endSuspension(old)
 			return
 		}
 		if old = m.caughtUp(old); old == nil {

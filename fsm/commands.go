@@ -174,7 +174,11 @@ func enqueueWeight(c *logv1.Command) int {
 }
 
 func saveWeight(c *logv1.Command) int {
-	return len(c.GetSaveCheckpoints().GetCheckpoints()) / checkpointsPerWeight
+	s := c.GetSaveCheckpoints()
+	if s.GetForget() != nil || s.GetCheckPath() != nil { // they read all of the job's errors
+		return MaxJobsAtOnce / checkpointsPerWeight
+	}
+	return (len(s.GetCheckpoints()) + len(s.GetWaits()) + len(s.GetEchoed())) / checkpointsPerWeight
 }
 
 // childrenWeight counts a child as two jobs, because it also changes its parent.

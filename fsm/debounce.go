@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -39,6 +40,11 @@ func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
 	j := rec.Job
 	j.Payload, j.PayloadIsJson, rec.Payload = n.GetPayload(), n.GetPayloadIsJson(), len(n.GetPayload())
 	m.jobs.ReplacePayload(id, j.Payload)
+	if m.rules >= ReplayRules { // they were meant for the previous payload
+		for _, signal := range slices.Collect(m.checkpointsOf(j, signalCheckpoint)) {
+			m.removeCheckpoint(j, signal)
+		}
+	}
 	moves := m.rules >= RepairRules && m.takeOptions(old.Job, j, n, d)
 	m.countGrowth(j, enqueuedBytes(rec)-enqueuedBytes(old))
 	if j.State == scheduled {

@@ -124,6 +124,8 @@
 //	   callbacks; a batch ends with its tree; kept prerequisites; a debounced duplicate replaces the
 //	   options, and a new debounced job supersedes the previous one; checkpoints, children, signals
 //	   and suspension; reported costs are kept; large payloads are hashed by their checksum
+//	10 the order, errors and output of steps; concurrent waits and sleeps; a new step renews the
+//	   attempts; step keys differ between clusters; a debounced duplicate deletes the job's signals
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -133,7 +133,9 @@ func (m *machine) timerOf(j *logv1.Job) (*timeline, stamp) {
 }
 
 // isDelayed reports whether a job becomes pending at its due time.
-func isDelayed(j *logv1.Job) bool { return j.State == scheduled && !mustWait(j) && !awaitsChildren(j) }
+func isDelayed(j *logv1.Job) bool {
+	return j.State == scheduled && !mustWait(j) && (!awaitsChildren(j) || j.DueMs != 0)
+}
 
 func boardJob(j *logv1.Job) scheduler.Job {
 	job := scheduler.Job{ID: JobID(j.Id), Queue: j.Queue, User: j.User, Priority: j.Priority, Place: scheduler.Place(j.Place),

@@ -112,6 +112,9 @@ func (m *machine) lose(fence uint64, why loss) {
 	if m.rules >= formatBounds {
 		rec.Job.Error = why.text
 	}
+	if why.event == RunLimit { // or a retry loop would use up the next attempt on replaying them
+		m.forgetUnsettled(rec.Job, nil)
+	}
 	never := m.onTimeout(rec.Job) == logv1.OnTimeout_ON_TIMEOUT_FAIL
 	m.again(old, rec, 0, ending{state: timedOut, never: never, retry: why.retry, last: why.last})
 	m.claimEvent(why.event, fence, c, old.Job, rec.Job.State)

@@ -53,9 +53,10 @@ type facts struct {
 	lastClaim    uint64 // counter below the epoch in a fence
 	lastSession  uint64
 	lastExcluded uint64
-	finished     uint64          // finishes that were accepted, ever
-	rules        uint32          // the highest of all batches; 1: there was none
-	settings     *logv1.Settings // every field of defaultSettings is set
+	finished     uint64             // finishes that were accepted, ever
+	rules        uint32             // the highest of all batches; 1: there was none
+	keyOffsets   []*logv1.KeyOffset // one for each epoch since ReplayRules; never changed in place
+	settings     *logv1.Settings    // every field of defaultSettings is set
 
 	queues   *btree.Map[string, *logv1.QueueRecord]
 	jobs     *jobstore.Table

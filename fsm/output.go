@@ -364,7 +364,8 @@ type OutputPiece struct {
 	End      uint64   // end of this attempt's output so far
 	Newest   int32    // Job.Attempt now; 0: it was never claimed
 	State    logv1.State
-	Progress *logv1.Progress // nil: none
+	Progress *logv1.Progress   // nil: none
+	Waiting  *logv1.Suspension // nil: the job is not suspended
 }
 
 func (m *machine) Output(id JobID, attempt int32, offset uint64, most int) (OutputPiece, bool) {
@@ -377,7 +378,7 @@ func (m *machine) Output(id JobID, attempt int32, offset uint64, most int) (Outp
 		attempt = j.Attempt
 	}
 	last, _ := m.streams.Get(piece{job: j.Id, attempt: attempt})
-	out := OutputPiece{Attempt: attempt, End: last.end(), Newest: j.Attempt, State: j.State, Progress: j.Progress}
+	out := OutputPiece{Attempt: attempt, End: last.end(), Newest: j.Attempt, State: j.State, Progress: j.Progress, Waiting: j.Resume.GetSuspension()}
 	offset = min(offset, out.End)
 	out.Offset = m.firstKept(j.Id, attempt, last, offset)
 	out.Skipped = out.Offset - offset

@@ -131,6 +131,32 @@ const (
 	MaxSignalTimeoutMs = 30 * 24 * 60 * 60 * 1000
 )
 
+// Limits of what a handler's replay needs.
+const (
+	// MaxReplayRecords and MaxReplayBytes bound the errors, waits and saved output of one job. Output
+	// and errors can fill only these percentages, and freeReplayBytes are accepted beyond any quota.
+	MaxReplayRecords = 30_000
+	MaxReplayBytes   = 8 << 20
+	outputPercent    = 50
+	errorsPercent    = 75
+	freeReplayBytes  = 16 << 10
+	// MaxReplayNameBytes has room for the name of a step or a signal after a prefix.
+	MaxReplayNameBytes = 160
+	// A wait counts awaitedChildBytes for each child.
+	awaitedChildBytes = 8
+	// A job with more concurrent waits for children than maxWatchedChildren waits for all children.
+	maxWatchedChildren = 100
+	maxOtherSignals    = 7
+	// A handler that was busy behind overtaken waits gets holdFactor times as long, up to maxHoldMs.
+	holdFactor = 10
+	maxHoldMs  = 24 * 60 * 60 * 1000
+	// A job's attempts are renewed baseRenewals times, and once more for each checkpointsPerRenewal.
+	baseRenewals          = 100
+	checkpointsPerRenewal = 10
+	// keyOffsetRange keeps the number in a step's key exact as a double.
+	keyOffsetRange = 1 << 52
+)
+
 // Limits of schedules.
 const (
 	// MaxScheduleNameBytes holds for the names of groups and coordinators too.

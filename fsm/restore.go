@@ -73,7 +73,7 @@ func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 		m.finished, m.rules = h.GetFinished(), max(h.GetRules(), 1)
 		m.lastSchedule, m.lastTick, m.deletedRev = h.GetLastSchedule(), h.GetLastTick(), h.GetDeletedRevision()
 		m.clusterID, m.clusterName, m.removed = h.GetClusterId(), h.GetClusterName(), h.GetRemovedNodes()
-		m.skippedJobs, m.clockSet = h.GetSkippedJobs(), h.GetClockSetMs()
+		m.skippedJobs, m.clockSet, m.keyOffsets = h.GetSkippedJobs(), h.GetClockSetMs(), h.GetKeyOffsets()
 		if m.skippedJobs > m.lastJob || m.clockSet < 0 || m.rules < 8 && (m.skippedJobs != 0 || m.clockSet != 0) {
 			return fmt.Errorf("the header has %d skipped job IDs and a clock set to %d, which is impossible", m.skippedJobs, m.clockSet)
 		}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 
+	"google.golang.org/protobuf/proto"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -26,6 +28,10 @@ func (m *machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.
 			return false
 		case c.Type == signalCheckpoint && !isSet(c, j):
 			return true
+		case c.Type == waitCheckpoint && m.isLapsed(j, c):
+			c = proto.CloneOf(c)
+			forgetOutcome(j, c)
+			return visit(c, false)
 		case c.Child == 0 || c.Child > j.Id || m.attached[c.Child].outcome == succeeded:
 			return visit(c, false)
 		}
@@ -90,9 +96,20 @@ func rankOf(tree *edgeTree, e edge) int {
 // bindSuspension notes what a suspended job waits for.
 func (q *inquiry) bindSuspension() {
 	j := q.job
-	if signal := j.Resume.Suspension.Signal; signal != "" {
+	s := j.Resume.Suspension
+	for _, signal := range append([]string{s.Signal}, s.OtherSignals...) {
+		if signal == "" {
+			continue
+		}
 		q.bind(Constraint{Kind: BoundSignal, Signal: signal, UntilMs: j.DueMs})
 		q.start(Change{Kind: ChangeSignal, Signal: signal, UntilMs: j.DueMs})
+	}
+	if s.Sleep != "" {
+		q.due = max(q.wall, j.DueMs)
+		q.bind(Constraint{Kind: BoundScheduled, UntilMs: j.DueMs})
+		q.start(Change{Kind: ChangeWait, UntilMs: j.DueMs})
+	}
+	if !awaitsChildren(j) {
 		return
 	}
 	unfinished := int64(j.Resume.Children.Unfinished)

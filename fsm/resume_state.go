@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -34,11 +35,12 @@ func (m *machine) enlistChild(j *logv1.Job) {
 type resumeCheck struct {
 	children, attached int
 	// By owner, and by the origin of a parent: what the jobs count, less what has been found.
-	checkpoints, bytes, unfinished map[uint64]int64
+	checkpoints, bytes, records, replayBytes, unfinished map[uint64]int64
 }
 
 func newResumeCheck() resumeCheck {
-	return resumeCheck{checkpoints: map[uint64]int64{}, bytes: map[uint64]int64{}, unfinished: map[uint64]int64{}}
+	return resumeCheck{checkpoints: map[uint64]int64{}, bytes: map[uint64]int64{}, unfinished: map[uint64]int64{},
+		records: map[uint64]int64{}, replayBytes: map[uint64]int64{}}
 }
 
 // resumableJob checks one job, and counts it for checkResume.
@@ -54,7 +56,7 @@ func (c *check) resumableJob(j *logv1.Job) error {
 		r.Suspension != nil && (!r.Resumes || j.State != scheduled || IsBlocked(j) || j.Attempt == 0 || j.StartByMs != 0) {
 		return fmt.Errorf("job %d is %v, and has impossible checkpoints, children or costs", j.Id, j.State)
 	}
-	if signal := r.Suspension.GetSignal(); awaitsChildren(j) && !hasUnfinishedChildren(j) || signal != "" && isSet(m.checkpointOf(j, signalCheckpoint, signal), j) {
+	if r.Suspension != nil && m.missedWakeUp(j) {
 		return fmt.Errorf("job %d is suspended, and has what it waits for", j.Id)
 	}
 	if replaced {
@@ -62,11 +64,23 @@ func (c *check) resumableJob(j *logv1.Job) error {
 	}
 	tally(d.checkpoints, ownerOf(j), int64(r.Checkpoints))
 	tally(d.bytes, ownerOf(j), r.Bytes)
+	tally(d.records, ownerOf(j), int64(r.Replay.GetRecords()))
+	tally(d.replayBytes, ownerOf(j), r.Replay.GetBytes())
 	tally(d.unfinished, originOf(j), int64(r.Children.GetUnfinished()))
 	if r.Parent == 0 {
 		return nil
 	}
 	return c.childJob(j)
+}
+
+func (m *machine) missedWakeUp(j *logv1.Job) bool {
+	for signal := range m.checkpointsOf(j, signalCheckpoint) {
+		if isSet(signal, j) && m.awaitsSignal(j, signal.Name) {
+			return true
+		}
+	}
+	return awaitsChildren(j) && !hasUnfinishedChildren(j) ||
+		slices.ContainsFunc(j.Resume.Suspension.Watched, func(id uint64) bool { return m.attached[id].outcome != none })
 }
 
 func (c *check) childJob(j *logv1.Job) error {
@@ -94,12 +108,15 @@ func (c *check) checkResume() (err error) {
 	m, d := c.m, &c.resume
 	m.checkpoints.Scan(func(one *checkpoint) bool {
 		c.bytes += sizeOf(one) + checkpointRecordBytes
-		if one.Type < stepCheckpoint || one.Type > signalCheckpoint || checkCheckpoint(one.Name, one.Value) != nil || one.Child > m.lastJob {
+		if one.Type < stepCheckpoint || one.Type > waitCheckpoint || checkCheckpoint(one.Type, one.Name, one.Value) != nil || one.Child > m.lastJob {
 			err = fmt.Errorf("job %d has an impossible checkpoint", one.Owner)
 		}
 		if !m.isQueued(one.Owner, dropsCheckpoints) {
 			tally(d.checkpoints, one.Owner, -1)
 			tally(d.bytes, one.Owner, -sizeOf(one))
+			g := growthOfSave{}.with(one, nil)
+			tally(d.records, one.Owner, -int64(g.records))
+			tally(d.replayBytes, one.Owner, -g.replay)
 		}
 		return err == nil
 	})
@@ -107,6 +124,8 @@ func (c *check) checkResume() (err error) {
 	case err != nil:
 	case len(d.checkpoints)+len(d.bytes) > 0:
 		err = fmt.Errorf("%d jobs count other checkpoints than are stored", max(len(d.checkpoints), len(d.bytes)))
+	case len(d.records)+len(d.replayBytes) > 0:
+		err = fmt.Errorf("%d jobs count other replay data than is stored", max(len(d.records), len(d.replayBytes)))
 	case len(d.unfinished) > 0:
 		err = fmt.Errorf("%d jobs count other unfinished children than they have", len(d.unfinished))
 	case d.children != m.childIndex.Len() || d.attached != len(m.attached):

@@ -9,7 +9,7 @@ import (
 
 // Rules is the highest number of the meaning of a batch that this version knows. What an entry of
 // the log means never changes; see "Rules" in the comment of this package.
-const Rules = 9
+const Rules = 10
 
 // The format versions, each named after one of its features. The package comment lists the rest.
 const (
@@ -19,6 +19,7 @@ const (
 	formatKeys      = 7
 	formatFlow      = 8
 	formatBounds    = 9
+	formatReplay    = 10
 )
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.
@@ -27,7 +28,7 @@ func KnownRules(most uint32) uint32 {
 	case most >= Rules:
 		return Rules
 	case most >= formatFlow:
-		return formatFlow
+		return most
 	case most >= 7:
 		return 7
 	case most >= 6:
@@ -76,6 +77,10 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		return updateNeeds(op.UpdateMany.GetUpdate())
 	case *logv1.Command_Finish:
 		return finishNeeds(op.Finish)
+	case *logv1.Command_SaveCheckpoints:
+		if usesReplay(op.SaveCheckpoints) {
+			return ReplayRules
+		}
 	case *logv1.Command_Heartbeat:
 		if op.Heartbeat.GetResumable() {
 			return ResumeRules
@@ -116,6 +121,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 func finishNeeds(f *logv1.Finish) uint32 {
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Suspend:
+		if s := o.Suspend; len(s.GetWaits())+len(s.GetSkipped()) > 0 || s.GetBusyMs() != 0 {
+			return ReplayRules
+		}
 		return ResumeRules
 	case *logv1.Finish_Failure:
 		if o.Failure.GetCause() != 0 {

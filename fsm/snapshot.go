@@ -64,7 +64,7 @@ func (s *snapshot) write(e *encoder) {
 	e.frame(kindHeader, &logv1.HeaderRecord{Epoch: s.epoch, Index: s.index, WallMs: s.wall, LeaseMs: s.lease, Leadership: s.leadership,
 		MonotonicMs: s.monotonic, Started: s.started, LastJob: s.lastJob, LastPlace: s.lastPlace, LastClaim: s.lastClaim,
 		LastSession: s.lastSession, LastExclusion: s.lastExcluded, Finished: s.finished, Rules: headerRules(s.rules), Settings: s.settings,
-		LastSchedule: s.lastSchedule, LastTick: s.lastTick, SkippedJobs: s.skippedJobs, ClockSetMs: s.clockSet,
+		LastSchedule: s.lastSchedule, LastTick: s.lastTick, SkippedJobs: s.skippedJobs, ClockSetMs: s.clockSet, KeyOffsets: s.keyOffsets,
 		ClusterId: s.clusterID, ClusterName: s.clusterName, RemovedNodes: s.removed, DeletedRevision: s.deletedRev})
 	s.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { return e.frame(kindQueue, q) })
 	user, job := &logv1.UserRecord{}, &logv1.JobRecord{} // used again: there may be a million of each

@@ -4,16 +4,28 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// A suspended job is scheduled. It waits for its children without a timer, or for a signal until its
-// due time. What it waits for is state and not an event, so it does not matter which comes first.
+// A suspended job is scheduled. Its due time is the earliest deadline of its waits, or 0 if it waits
+// only for children. What it waits for is state and not an event, so it does not matter which comes first.
 
-// IsSuspended reports whether a job waits for its children or for a signal.
+// IsSuspended reports whether a job waits for children, a signal or the end of a sleep.
 func IsSuspended(j *logv1.Job) bool { return j.GetResume().GetSuspension() != nil }
 
-func awaitsChildren(j *logv1.Job) bool { return IsSuspended(j) && j.Resume.Suspension.Signal == "" }
+func awaitsChildren(j *logv1.Job) bool {
+	s := j.GetResume().GetSuspension()
+	return s != nil && (s.ForChildren || !s.Recorded && s.Signal == "")
+}
+
+func (f *facts) awaitsSignal(j *logv1.Job, name string) bool {
+	s := j.Resume.GetSuspension()
+	return s.GetSignal() == name || s.GetRecorded() && f.openWaitFor(j, name).GetAttempt() == j.Attempt
+}
 
 func checkSuspend(s *logv1.Suspend) *logv1.Refusal {
-	timeout := s.GetTimeoutMs()
+	timeout, busy := s.GetTimeoutMs(), s.GetBusyMs()
+	if len(s.GetWaits()) > 0 {
+		return firstOf(checkCount("waits", len(s.Waits), MaxReplayRecords), checkCount("skipped", len(s.Skipped), MaxReplayRecords+MaxCheckpoints),
+			within("busy_ms", &busy, 0, mostMillis))
+	}
 	if s.GetSignal() == "" {
 		return within("timeout_ms", &timeout, 0, 0)
 	}
@@ -29,8 +41,11 @@ func isSet(signal *checkpoint, j *logv1.Job) bool {
 func (m *machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
 	j := rec.Job
 	due, resumed := int64(0), logv1.StepKind_STEP_KIND_CHILDREN_ENDED
-	waits := hasUnfinishedChildren(j)
-	if s.GetSignal() != "" {
+	waits, suspension := hasUnfinishedChildren(j), &logv1.Suspension{Signal: s.GetSignal()}
+	if len(s.GetWaits()) > 0 {
+		suspension, due, resumed = m.suspensionForWaits(j, s)
+		waits = resumed == 0
+	} else if s.GetSignal() != "" {
 		signal := m.checkpointOf(j, signalCheckpoint, s.GetSignal())
 		if signal == nil && withinCheckpointLimits(j, 1, sizeOf(&checkpoint{Name: s.GetSignal()})) != nil { // the timeout could not be stored
 			j.Error = signalLimitError
@@ -50,7 +65,7 @@ func (m *machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
 		m.resume(old, rec, resumed)
 		return
 	}
-	r.Suspension = &logv1.Suspension{Signal: s.GetSignal(), SinceMs: m.wall}
+	r.Suspension, suspension.SinceMs = suspension, m.wall
 	if m.schedule(old, rec, due); j.State == scheduled { // else it was superseded
 		m.jobEvent(JobSuspended, j)
 	}
@@ -63,16 +78,23 @@ func (m *machine) resume(old, rec *jobRec, why logv1.StepKind) {
 	m.pend(old, rec, true)
 }
 
-// timeOutSignal stores the timeout in the signal's place, so that every later attempt sees it.
-func (m *machine) timeOutSignal(old *jobRec) {
-	rec := old.Edit()
-	j := rec.Job
-	m.storeCheckpoints(j, &checkpoint{Type: signalCheckpoint, Name: j.Resume.Suspension.Signal, Job: j.Id, Attempt: j.Attempt, TimedOut: true})
-	m.resume(old, rec, logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT)
+// endSuspension is for a suspended job that is due.
+func (m *machine) endSuspension(old *jobRec) {
+	rec, s, why := old.Edit(), old.Job.Resume.Suspension, logv1.StepKind_STEP_KIND_DUE
+	if !s.Recorded || m.hasTimedOut(rec.Job, s.Signal) {
+		m.storeTimeout(rec.Job, s.Signal)
+		why = logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT
+	}
+	m.resume(old, rec, why)
+}
+
+// storeTimeout stores a timeout in the signal's place, so that every later attempt sees it.
+func (m *machine) storeTimeout(j *logv1.Job, signal string) {
+	m.storeCheckpoints(j, &checkpoint{Type: signalCheckpoint, Name: signal, Job: j.Id, Attempt: j.Attempt, TimedOut: true})
 }
 
 func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
-	if res.Refusal = checkCheckpoint(s.GetName(), s.GetValue()); res.Refusal != nil {
+	if res.Refusal = checkCheckpoint(signalCheckpoint, s.GetName(), s.GetValue()); res.Refusal != nil {
 		return
 	}
 	old, ok := m.currentOrSelf(s.GetJob())
@@ -85,10 +107,10 @@ func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
 	switch was := m.checkpointOf(j, signalCheckpoint, s.GetName()); {
 	case isFinal(j.State):
 		res.Refusal = wrongState(j.Id, stateName(j.State))
-	case !isSet(was, j):
+	case !isSet(was, j) && !m.hasTimedOut(j, s.GetName()):
 		out.State, res.Refusal = m.storeSignal(old, was, s)
 		out.Stored = true
-	case was.TimedOut:
+	case was == nil || was.TimedOut:
 		res.Refusal = wrongState(j.Id, "signal_timed_out")
 	}
 	if res.Refusal == nil {
@@ -108,11 +130,14 @@ func (m *machine) storeSignal(old *jobRec, was *checkpoint, s *logv1.SignalJob) 
 	}
 	rec := old.Edit()
 	j := rec.Job
+	if m.rules >= ReplayRules {
+		c.Sequence = nextOrder(j)
+	}
 	if m.storeCheckpoints(j, c); m.byOperator() {
 		m.record("signal_job", "job", number(j.Id), "signal", c.Name)
 	}
 	switch {
-	case j.Resume.Suspension.GetSignal() == c.Name:
+	case m.awaitsSignal(j, c.Name):
 		m.resume(old, rec, logv1.StepKind_STEP_KIND_SIGNALED)
 		return j.State, nil
 	case j.State == pending && !old.Job.Resume.GetResumes():

@@ -166,6 +166,7 @@ type outputReader struct {
 	offset    uint64
 	announced int32 // the last attempt of which something was sent
 	progress  *logv1.Progress
+	waited    int32 // the last attempt whose suspension was sent
 }
 
 // next message, nil when there is nothing to say. more: call again at once, without waiting for a change.
@@ -186,6 +187,9 @@ func (o *outputReader) next() (message *v1.StreamOutputResponse, more bool, err 
 	}
 	if message.Attempt != 0 {
 		o.attempt, o.offset = message.Attempt, message.Offset+uint64(len(message.Data))
+	}
+	if piece.Waiting != nil && o.attempt == piece.Newest && o.offset == piece.End && o.waited != o.attempt {
+		o.waited, message.Waiting, say = o.attempt, convert.SuspensionAnswer(piece.Waiting), true
 	}
 	if say {
 		o.announced = message.Attempt

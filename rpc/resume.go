@@ -30,6 +30,9 @@ func (f *fields) checkpointName(field, name string) {
 }
 
 func (f *fields) suspend(s *v1.Suspend) {
+	f.atMost("suspend.waits", len(s.GetWaits()), fsm.MaxReplayRecords, "waits", "")
+	f.skipped("suspend.skipped", s.GetSkipped())
+	f.between("suspend.busy_ms", s.GetBusyMs(), 0, fsm.MaxDurationMs, "ms")
 	if s.GetSignal() == "" {
 		f.check(s.GetTimeoutMs() == 0, "suspend.timeout_ms", "set without a signal", "name the signal, or omit timeout_ms to wait for the job's children")
 		return
@@ -46,17 +49,25 @@ func checkSaveCheckpoints(r *v1.SaveCheckpointsRequest) error {
 	total := 0
 	for i, c := range r.GetCheckpoints() {
 		at := "checkpoints[" + strconv.Itoa(i) + "]"
-		f.check(c.GetType() == v1.CheckpointType_CHECKPOINT_TYPE_STEP || c.GetType() == v1.CheckpointType_CHECKPOINT_TYPE_CURSOR,
-			at+".type", c.GetType().String(), "specify CHECKPOINT_TYPE_STEP or CHECKPOINT_TYPE_CURSOR")
-		f.checkpointName(at+".name", c.GetName())
+		switch c.GetType() {
+		case v1.CheckpointType_CHECKPOINT_TYPE_STEP, v1.CheckpointType_CHECKPOINT_TYPE_CURSOR:
+			f.checkpointName(at+".name", c.GetName())
+		case v1.CheckpointType_CHECKPOINT_TYPE_ERROR:
+			f.requiredText(at+".name", c.GetName(), fsm.MaxReplayNameBytes, "the name identifies the call that failed")
+		default:
+			f.wrong(at+".type", c.GetType().String(), "specify CHECKPOINT_TYPE_STEP, CHECKPOINT_TYPE_CURSOR or CHECKPOINT_TYPE_ERROR")
+		}
+		f.call(at, c.GetParent(), c.GetIdleMs())
+		f.bytes(at+".output", len(c.GetOutput()), fsm.MaxCheckpointValueBytes)
 		f.bytes(at+".value", len(c.GetValue()), fsm.MaxCheckpointValueBytes)
 		f.between(at+".duration_ms", c.GetDurationMs(), 0, fsm.MaxDurationMs, "ms")
-		if total += len(c.GetValue()); f.err != nil {
+		if total += len(c.GetValue()) + len(c.GetOutput()); f.err != nil {
 			break
 		}
 	}
 	f.bytes("the total size of the values", total, fsm.MaxPayloadBytes)
 	f.optional("cost", r.Cost, fsm.MaxAmount, "cost units")
+	f.replay(r)
 	return f.result()
 }
 
@@ -65,13 +76,17 @@ func saveCheckpointsCommand(r *v1.SaveCheckpointsRequest) *logv1.Command {
 		StartsStep: r.GetStartsStep()}
 	for _, c := range r.GetCheckpoints() {
 		save.Checkpoints = append(save.Checkpoints,
-			&logv1.NewCheckpoint{Type: logv1.CheckpointType(c.GetType()), Name: c.GetName(), Value: c.GetValue(), DurationMs: c.GetDurationMs()})
+			&logv1.NewCheckpoint{Type: logv1.CheckpointType(c.GetType()), Name: c.GetName(), Value: c.GetValue(), DurationMs: c.GetDurationMs(),
+				After: c.GetAfter(), Parent: c.GetParent(), IdleMs: c.GetIdleMs(), Output: c.GetOutput()})
 	}
+	addReplay(save, r)
 	return &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: save}}
 }
 
-func saveCheckpointsResponse(_ *v1.SaveCheckpointsRequest, result *logv1.Result) (*v1.SaveCheckpointsResponse, error) {
-	return &v1.SaveCheckpointsResponse{Cancelled: result.GetSave().GetCancelled(), Position: convert.PositionOf(result)}, nil
+func saveCheckpointsResponse(r *v1.SaveCheckpointsRequest, result *logv1.Result) (*v1.SaveCheckpointsResponse, error) {
+	s := result.GetSave()
+	return &v1.SaveCheckpointsResponse{Cancelled: s.GetCancelled(), Position: convert.PositionOf(result), Replay: s.GetReplay(), Orders: s.GetOrders(),
+		Waits: waitStatuses(r, s), Renewed: s.GetRenewed(), HoldMs: s.GetHoldMs(), Warning: saveWarning(r, s)}, nil
 }
 
 func checkEnqueueChildren(r *v1.EnqueueChildrenRequest) error {
@@ -150,7 +165,7 @@ func checkListCheckpoints(r *v1.ListCheckpointsRequest) error {
 	f.enum("type", int32(r.GetType()), v1.CheckpointType_name)
 	f.text("name", r.GetName(), fsm.MaxCheckpointNameBytes)
 	f.check(r.GetName() == "" || r.GetType() != 0, "name", "set without type", "set type too, because each type has its own names")
-	f.text("after", r.GetAfter(), len("1:")+fsm.MaxCheckpointNameBytes)
+	f.text("after", r.GetAfter(), len("1:")+fsm.MaxReplayNameBytes)
 	_, readable := checkpointAfter(r.GetAfter())
 	f.check(readable, "after", strconv.Quote(rpcerr.Shorten(r.GetAfter())), "specify next_after of the previous page, or omit it")
 	f.page(r.GetLimit(), "checkpoints")
@@ -182,7 +197,7 @@ func (p *checkpointPage) start() fsm.CheckpointKey {
 func (p *checkpointPage) add(c *logv1.CheckpointRecord, needsRetry bool) (more bool) {
 	r, list := p.request, p.out.Checkpoints
 	listed := convert.CheckpointAnswer(c, r.GetValues())
-	if r.GetType() != 0 && r.GetType() != listed.Type || r.GetName() != "" && r.GetName() != listed.Name {
+	if r.GetType() != 0 && r.GetType() != listed.Type || r.GetName() != "" && r.GetName() != listed.Name || fsm.IsReplayRecord(c) && !r.GetReplay() {
 		return false
 	}
 	if p.bytes += sizeInJSON(listed); len(list) == cmp.Or(int(r.GetLimit()), usualPage) || len(list) > 0 && p.bytes > maxPageBytes {

@@ -451,6 +451,9 @@ func (o *sseOutput) text(m *v1.StreamOutputResponse) (string, error) {
 		}
 		fmt.Fprintf(&out, "event: progress\ndata: %s\n\n", text)
 	}
+	if waiting := m.GetWaiting(); waiting != nil {
+		fmt.Fprintf(&out, "event: waiting\ndata: {\"signal\":%s}\n\n", jsonText(waiting.GetSignal()))
+	}
 	if isFinal(m.GetState()) {
 		fmt.Fprintf(&out, "id: %s\nevent: done\ndata: {\"state\":%s}\n\n", doneID, jsonText(m.GetState().String()))
 	}

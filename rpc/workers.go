@@ -140,6 +140,10 @@ func claimAnswer(r *logv1.Result, claim *logv1.ClaimResult) *v1.ClaimResponse {
 			Fence: claim.GetFence(), Job: convert.JobAnswer(claim.GetJob()), Lane: claim.GetLane(),
 			LeaseMs: claim.GetLeaseMs(), HeartbeatMs: claim.GetHeartbeatMs(), MaxRunMs: claim.GetMaxRunMs(),
 		}
+		// Every SDK starts a step's key with this field, so workers of different releases agree on it.
+		if job := out.Claim.Job; claim.GetKeyOffset() != 0 {
+			job.CheckpointOwner = cmp.Or(job.CheckpointOwner, job.Origin, job.Id) + claim.GetKeyOffset()
+		}
 	}
 	return out
 }
@@ -208,7 +212,7 @@ func finishCommand(r *v1.FinishRequest) *logv1.Command {
 			Error: outcome.Failure.GetError(), Discard: outcome.Failure.GetDiscard(), RetryAfterMs: outcome.Failure.RetryAfterMs, Cause: outcome.Failure.GetCause(),
 		}}
 	case *v1.FinishRequest_Suspend:
-		finish.Outcome = &logv1.Finish_Suspend{Suspend: &logv1.Suspend{Signal: outcome.Suspend.GetSignal(), TimeoutMs: outcome.Suspend.GetTimeoutMs()}}
+		finish.Outcome = &logv1.Finish_Suspend{Suspend: suspendFrom(outcome.Suspend)}
 	case *v1.FinishRequest_Snooze:
 		finish.Outcome = &logv1.Finish_Snooze{Snooze: snoozeFrom(outcome.Snooze)}
 	}

@@ -157,8 +157,15 @@ func childCounts(c *fairlanev1.Children) *fairlanev1.Prerequisites {
 
 // resumesText says when a suspended job becomes pending.
 func resumesText(j *fairlanev1.Job) string {
-	if signal := j.GetSuspension().GetSignal(); signal != "" {
-		return fmt.Sprintf("when it gets the signal %q, or at %s", signal, instant(j.GetDueMs()))
+	switch s := j.GetSuspension(); {
+	case s.GetSignal() != "":
+		names := []string{strconv.Quote(s.GetSignal())}
+		for _, name := range s.GetOtherSignals() {
+			names = append(names, strconv.Quote(name))
+		}
+		return fmt.Sprintf("when it gets the signal %s, or at %s", strings.Join(names, " or "), instant(j.GetDueMs()))
+	case s.GetSleep() != "":
+		return fmt.Sprintf("at %s, after the sleep %q", instant(j.GetDueMs()), s.GetSleep())
 	}
 	return "when its children have ended"
 }

@@ -63,7 +63,7 @@ func blockerText(a *fsm.WhyAnswer) string {
 	case fsm.SealBy(b) != 0:
 		return fmt.Sprintf(" It is held up by batch %d, which is not sealed and expires at %s; seal it (fairlane job seal %[1]d), or cancel it.",
 			b.GetId(), instantText(fsm.SealBy(b), a.ClockMs))
-	case b.GetResume().GetSuspension().GetSignal() != "":
+	case fsm.IsSuspended(b) && b.GetDueMs() != 0:
 		return fmt.Sprintf(" It is held up by job %d, which is suspended (fairlane job why %[1]d).", b.GetId())
 	case b.GetState() == logv1.State_STATE_CANCELLED:
 		return fmt.Sprintf(" It is held up by job %d, which was cancelled but has not stopped yet.", b.GetId())

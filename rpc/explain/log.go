@@ -424,7 +424,9 @@ func finish(f *logv1.Finish, names logNames) string {
 			line += fmt.Sprintf(", because of child %d", cause)
 		}
 	case *logv1.Finish_Suspend:
-		if o.Suspend.GetSignal() == "" {
+		if n := len(o.Suspend.GetWaits()); n > 0 {
+			line += "suspended for " + countText(n, "wait", "waits")
+		} else if o.Suspend.GetSignal() == "" {
 			line += "suspended for its children"
 		} else {
 			line += fmt.Sprintf("suspended for a signal, timeout=%dms", o.Suspend.GetTimeoutMs())

@@ -13,15 +13,28 @@ import (
 func suspendedText(a *fsm.WhyAnswer) string {
 	text := fmt.Sprintf("Job %d has been suspended for %s and holds no slot", a.Job.GetId(),
 		spanText(a.ClockMs-a.Job.GetResume().GetSuspension().GetSinceMs()))
+	var waits, commands []string
 	for _, c := range a.Constraints {
 		switch c.Kind {
 		case fsm.BoundChildren:
-			return text + ": " + childrenText(c) + "." + blockerText(a)
+			waits = append(waits, childrenText(c))
 		case fsm.BoundSignal:
-			return fmt.Sprintf("%s: %s. Send it with %s.", text, signalText(a, c), signalCommand(a, c.Signal))
+			waits, commands = append(waits, signalText(a, c)), append(commands, signalCommand(a, c.Signal))
+		case fsm.BoundScheduled:
+			waits = append(waits, "it sleeps "+untilText(c.UntilMs, a.ClockMs))
 		}
 	}
-	return text + "."
+	if len(waits) > 0 {
+		text += ": " + strings.Join(waits, ", and ")
+	}
+	send := ". Send it with "
+	if len(waits) > 1 {
+		text, send = text+". The first of these to end resumes it", ". Send a signal with "
+	}
+	if len(commands) > 0 {
+		text += send + strings.Join(commands, " or ")
+	}
+	return text + "." + blockerText(a)
 }
 
 func childrenText(c fsm.Constraint) string {
@@ -49,11 +62,11 @@ func resumeStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known bool
 	case logv1.StepKind_STEP_KIND_SUSPENDED:
 		wait := "its children"
 		if step.GetUntilMs() != 0 {
-			wait = "a signal until " + instantText(step.GetUntilMs(), a.ClockMs)
+			wait = "a signal or a sleep until " + instantText(step.GetUntilMs(), a.ClockMs)
 		}
 		return fmt.Sprintf("attempt %d suspended the job to wait for %s; this does not count toward max_attempts", step.GetAttempt(), wait), true
 	case logv1.StepKind_STEP_KIND_CHILDREN_ENDED:
-		return "all of its children have ended, and the job is now pending", true
+		return "the children that it waited for have ended, and the job is now pending", true
 	case logv1.StepKind_STEP_KIND_SIGNALED:
 		return "its signal has arrived, and the job is now pending", true
 	case logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT:
@@ -80,6 +93,12 @@ func resumeWords(c *logv1.Command, names logNames) (string, bool) {
 		}
 		line := fmt.Sprintf("%s saves %s for %s: %dB", names.session(s.GetSession()), countText(len(s.GetCheckpoints()), "checkpoint", "checkpoints"),
 			names.claim(s.GetFence()), bytes)
+		if n := len(s.GetWaits()); n > 0 {
+			line += ", polls " + countText(n, "wait", "waits")
+		}
+		if s.GetForget() != nil {
+			line += ", forgets errors of steps"
+		}
 		if s.Cost != nil {
 			line += fmt.Sprintf(", cost=%d", s.GetCost())
 		}

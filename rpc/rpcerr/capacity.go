@@ -137,6 +137,10 @@ func (p params) full() (things, todo string) {
 // checkpoints explains CHECKPOINT_LIMIT.
 func (p params) checkpoints() (things, todo string) {
 	switch p["limit"] {
+	case "waits":
+		return "waits and errors of steps", "Wait less often, poll with Snooze, or divide the work among children."
+	case "replay_bytes":
+		return "bytes of waits, errors and saved output", "Use the SDK's store for large values, or divide the work among children."
 	case "depth":
 		return "levels of parents above its child", "Enqueue the work from a job nearer to the root, or as an independent job."
 	case "bytes":

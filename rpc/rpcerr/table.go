@@ -28,6 +28,7 @@ const (
 	JobCancelled       Reason = "JOB_CANCELLED"
 	BatchClosed        Reason = "BATCH_CLOSED"
 	CheckpointLimit    Reason = "CHECKPOINT_LIMIT"
+	PathChanged        Reason = "PATH_CHANGED"
 	SessionEnded       Reason = "SESSION_ENDED"
 	SessionReplaced    Reason = "SESSION_REPLACED"
 	TooOld             Reason = "TOO_OLD"
@@ -163,6 +164,8 @@ var Table = []Entry{
 		"batch {job} takes no more members, because it {is}[ after its prerequisite job {cause} did not succeed]. Nothing was enqueued. Members can join until a batch is sealed and all of its members have finished. Open a new batch."},
 	{CheckpointLimit, "FL1207", connect.CodeFailedPrecondition, false,
 		"job {job} would have {value} {things}, and the limit is {most}. Nothing was stored, and the job keeps its other checkpoints. {todo}"},
+	{PathChanged, "FL1208", connect.CodeFailedPrecondition, false,
+		"job {job} cannot use the signal \"{signal}\", because the handler has left the path that asked for it: \"{retried}\" had another outcome in a retry, and \"{skipped}\" was then skipped. Check what the job has done, and start over with fairlane job retry {job} --fresh. To prevent this, put the step and its fallback into one enclosing step."},
 	{SessionEnded, "FL1211", connect.CodeFailedPrecondition, false,
 		"session[ {session}] has expired after a period of inactivity, was closed, or never existed. Nothing was changed. Register again (workers) or open a new session (clients)."},
 	{SessionReplaced, "FL1212", connect.CodeFailedPrecondition, false,

@@ -56,8 +56,19 @@ func JobBytes(j *logv1.Job) int64 {
 	}
 	if r := j.Resume; r != nil {
 		n += resumeOverhead + len(r.Name) + len(r.Suspension.GetSignal()) + costOverhead*len(r.Costs)
+		if r.Suspension.GetRecorded() {
+			n += waitBytes(r.Suspension)
+		}
 	}
 	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits) + TraceBytes(j.Trace)
+}
+
+func waitBytes(s *logv1.Suspension) int {
+	n := len(s.Sleep) + watchedChildBytes*len(s.Watched)
+	for _, name := range s.OtherSignals {
+		n += len(name)
+	}
+	return n
 }
 
 // TraceBytes is what a job's trace context counts in the bytes of the state.

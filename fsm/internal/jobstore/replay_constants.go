@@ -9,10 +9,11 @@ const (
 	// ErrorOverhead is for the error of one attempt.
 	ErrorOverhead = 64
 
-	progressOverhead = 64
-	labelOverhead    = 32
-	resumeOverhead   = 64  // for a job's part in resuming
-	costOverhead     = 16  // for the cost of one attempt
-	edgeOverhead     = 32  // for the index entry of one prerequisite
-	uniqueOverhead   = 128 // for the index entry of a unique key
+	progressOverhead  = 64
+	labelOverhead     = 32
+	resumeOverhead    = 64 // for a job's part in resuming
+	watchedChildBytes = 8
+	costOverhead      = 16  // for the cost of one attempt
+	edgeOverhead      = 32  // for the index entry of one prerequisite
+	uniqueOverhead    = 128 // for the index entry of a unique key
 )

@@ -9,13 +9,11 @@ import (
 // addResume adds a job's parent, children, suspension and costs to its summary.
 func addResume(out *v1.Job, r *logv1.Resume) {
 	out.Parent, out.ChildName, out.FailedChild = r.GetParent(), r.GetName(), r.GetFailedChild()
-	out.Checkpoints, out.CheckpointOwner = r.GetCheckpoints(), r.GetOwner()
+	out.ReplayRecords, out.Suspension = r.GetReplay().GetRecords(), SuspensionAnswer(r.GetSuspension())
+	out.Checkpoints, out.CheckpointOwner = r.GetCheckpoints()-out.ReplayRecords, r.GetOwner()
 	if c := r.GetChildren(); c != nil {
 		out.Children = &v1.Children{Total: fsm.TotalOf(c), Unfinished: c.GetUnfinished(), Succeeded: c.GetSucceeded(), Failed: c.GetFailed(),
 			TimedOut: c.GetTimedOut(), Cancelled: c.GetCancelled()}
-	}
-	if s := r.GetSuspension(); s != nil {
-		out.Suspension = &v1.Suspension{Signal: s.GetSignal(), SinceMs: s.GetSinceMs()}
 	}
 	if len(r.GetCosts()) == 0 {
 		return
@@ -26,16 +24,26 @@ func addResume(out *v1.Job, r *logv1.Resume) {
 	}
 }
 
+// SuspensionAnswer returns nil for nil.
+func SuspensionAnswer(s *logv1.Suspension) *v1.Suspension {
+	if s == nil {
+		return nil
+	}
+	return &v1.Suspension{Signal: s.GetSignal(), SinceMs: s.GetSinceMs(), OtherSignals: s.GetOtherSignals(), Sleep: s.GetSleep()}
+}
+
 // CheckpointAnswer shows a checkpoint. The value shares the record's memory and must not be changed.
 func CheckpointAnswer(c *logv1.CheckpointRecord, withValue bool) *v1.JobCheckpoint {
 	out := &v1.JobCheckpoint{Type: v1.CheckpointType(c.GetType()), Name: c.GetName(), SavedMs: c.GetSavedMs(), Job: c.GetJob(),
-		Attempt: c.GetAttempt(), DurationMs: c.GetDurationMs(), Child: c.GetChild(), TimedOut: c.GetTimedOut(), By: c.GetBy()}
+		Attempt: c.GetAttempt(), DurationMs: c.GetDurationMs(), Child: c.GetChild(), TimedOut: c.GetTimedOut(), By: c.GetBy(),
+		Number: c.GetNumber(), Order: c.GetOrder(), After: c.GetAfter(), Parent: c.GetParent(), IdleMs: c.GetIdleMs(), Echoed: c.GetEchoed(),
+		Retried: c.GetForgotten() != 0}
 	if c.GetChild() != 0 {
 		out.Kind = string(c.GetValue())
 		return out
 	}
 	if out.SizeBytes = uint32(len(c.GetValue())); withValue {
-		out.Value = c.GetValue()
+		out.Value, out.Output = c.GetValue(), c.GetOutput()
 	}
 	return out
 }

@@ -445,7 +445,7 @@ func (x *SaveCheckpointsRequest) GetCheckPath() *CheckPath {
 type NewWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is signal:NAME, sleep:NAME, or children: and any text that identifies the set of children.
-	// A wait that has begun needs no other field, and keeps its deadline.
+	// A wait that has begun keeps its deadline. Omit the other fields if the handler has not called it.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// timeout_ms is the timeout of a signal or the length of a sleep, from 1 ms to 30 days.
 	TimeoutMs int64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`

@@ -3084,8 +3084,12 @@ type Replay struct {
 	Records uint32 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"`
 	Bytes   int64  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// renewals counts how often a step renewed the attempts.
-	Renewals      uint32 `protobuf:"varint,5,opt,name=renewals,proto3" json:"renewals,omitempty"`
-	HoldMs        int64  `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	Renewals uint32 `protobuf:"varint,5,opt,name=renewals,proto3" json:"renewals,omitempty"`
+	HoldMs   int64  `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	// spared: errors have outlived a failure since the last new step, because a signal depends on them.
+	Spared bool `protobuf:"varint,7,opt,name=spared,proto3" json:"spared,omitempty"`
+	// forgot_fence is the latest claim that sent ForgetErrors.
+	ForgotFence   uint64 `protobuf:"varint,8,opt,name=forgot_fence,json=forgotFence,proto3" json:"forgot_fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3158,6 +3162,20 @@ func (x *Replay) GetRenewals() uint32 {
 func (x *Replay) GetHoldMs() int64 {
 	if x != nil {
 		return x.HoldMs
+	}
+	return 0
+}
+
+func (x *Replay) GetSpared() bool {
+	if x != nil {
+		return x.Spared
+	}
+	return false
+}
+
+func (x *Replay) GetForgotFence() uint64 {
+	if x != nil {
+		return x.ForgotFence
 	}
 	return 0
 }
@@ -11533,14 +11551,16 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05costs\x18\f \x03(\v2\x1c.fairlane.log.v1.AttemptCostR\x05costs\x12\x1d\n" +
 	"\n" +
 	"total_cost\x18\r \x01(\x03R\ttotalCost\x12/\n" +
-	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\"\x9b\x01\n" +
+	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\"\xd6\x01\n" +
 	"\x06Replay\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x04R\x04last\x12\x18\n" +
 	"\asettled\x18\x02 \x01(\x04R\asettled\x12\x18\n" +
 	"\arecords\x18\x03 \x01(\rR\arecords\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\brenewals\x18\x05 \x01(\rR\brenewals\x12\x17\n" +
-	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\"\xd3\x01\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\x12\x16\n" +
+	"\x06spared\x18\a \x01(\bR\x06spared\x12!\n" +
+	"\fforgot_fence\x18\b \x01(\x04R\vforgotFence\"\xd3\x01\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +

@@ -4558,7 +4558,7 @@ func (x *RepairRecord) GetRefusal() *Refusal {
 	return nil
 }
 
-// CheckpointRecord is a step, a cursor, a child or a signal of a job. Since rules 9.
+// CheckpointRecord is a step, a cursor, a child, a signal, an error or a wait of a job. Since rules 9.
 type CheckpointRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Owner uint64                 `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -4589,14 +4589,12 @@ type CheckpointRecord struct {
 	// job's latest order when that last happened.
 	Forgotten   uint64 `protobuf:"varint,19,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
 	ForgottenAt uint64 `protobuf:"varint,20,opt,name=forgotten_at,json=forgottenAt,proto3" json:"forgotten_at,omitempty"`
-	// spared: the error has outlived one failure, because a signal depends on it.
-	Spared bool `protobuf:"varint,21,opt,name=spared,proto3" json:"spared,omitempty"`
+	IdleMs      int64  `protobuf:"varint,21,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	// due_ms and children say when a wait is over. failed: it timed out, or a child was unsuccessful.
 	// The attempt of a wait is the latest one that it suspended.
 	DueMs         int64    `protobuf:"varint,22,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
 	Children      []uint64 `protobuf:"varint,23,rep,packed,name=children,proto3" json:"children,omitempty"`
 	Failed        bool     `protobuf:"varint,24,opt,name=failed,proto3" json:"failed,omitempty"`
-	IdleMs        int64    `protobuf:"varint,25,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4771,11 +4769,11 @@ func (x *CheckpointRecord) GetForgottenAt() uint64 {
 	return 0
 }
 
-func (x *CheckpointRecord) GetSpared() bool {
+func (x *CheckpointRecord) GetIdleMs() int64 {
 	if x != nil {
-		return x.Spared
+		return x.IdleMs
 	}
-	return false
+	return 0
 }
 
 func (x *CheckpointRecord) GetDueMs() int64 {
@@ -4797,13 +4795,6 @@ func (x *CheckpointRecord) GetFailed() bool {
 		return x.Failed
 	}
 	return false
-}
-
-func (x *CheckpointRecord) GetIdleMs() int64 {
-	if x != nil {
-		return x.IdleMs
-	}
-	return 0
 }
 
 type EndRecord struct {
@@ -5254,7 +5245,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vrefused_job\x18\x03 \x01(\x04R\n" +
 	"refusedJob\x122\n" +
-	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\x97\x05\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xff\x04\n" +
 	"\x10CheckpointRecord\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x123\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
@@ -5277,12 +5268,11 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x06output\x18\x11 \x01(\fR\x06output\x12\x16\n" +
 	"\x06echoed\x18\x12 \x01(\bR\x06echoed\x12\x1c\n" +
 	"\tforgotten\x18\x13 \x01(\x04R\tforgotten\x12!\n" +
-	"\fforgotten_at\x18\x14 \x01(\x04R\vforgottenAt\x12\x16\n" +
-	"\x06spared\x18\x15 \x01(\bR\x06spared\x12\x15\n" +
+	"\fforgotten_at\x18\x14 \x01(\x04R\vforgottenAt\x12\x17\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\x12\x15\n" +
 	"\x06due_ms\x18\x16 \x01(\x03R\x05dueMs\x12\x1a\n" +
 	"\bchildren\x18\x17 \x03(\x04R\bchildren\x12\x16\n" +
-	"\x06failed\x18\x18 \x01(\bR\x06failed\x12\x17\n" +
-	"\aidle_ms\x18\x19 \x01(\x03R\x06idleMs\"=\n" +
+	"\x06failed\x18\x18 \x01(\bR\x06failed\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\t\n" +

@@ -1,0 +1,87 @@
+package rpc
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// This file validates and converts the fields of docs/replay-protocol.md.
+
+func (f *fields) call(at, parent string, idleMs int64) {
+	f.text(at+".parent", parent, fsm.MaxReplayNameBytes)
+	f.between(at+".idle_ms", idleMs, 0, fsm.MaxDurationMs, "ms")
+}
+
+func (f *fields) skipped(field string, numbers []uint64) {
+	f.atMost(field, len(numbers), fsm.MaxReplayRecords+fsm.MaxCheckpoints, "numbers", "")
+}
+
+func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
+	f.atMost("waits", len(r.GetWaits()), fsm.MaxJobsAtOnce, "waits", " per request")
+	f.atMost("echoed", len(r.GetEchoed()), fsm.MaxJobsAtOnce, "names", " per request")
+	f.atMost("forget.raised", len(r.GetForget().GetRaised()), fsm.MaxReplayRecords, "numbers", "")
+	if check := r.GetCheckPath(); check != nil {
+		f.checkpointName("check_path.signal", check.GetSignal())
+		f.skipped("check_path.skipped", check.GetSkipped())
+	}
+	if f.err != nil {
+		return
+	}
+	for _, name := range r.GetEchoed() {
+		f.checkpointName("echoed", name)
+	}
+	children := 0
+	for i, w := range r.GetWaits() {
+		at := "waits[" + strconv.Itoa(i) + "]"
+		f.requiredText(at+".name", w.GetName(), fsm.MaxReplayNameBytes, "the name identifies it in every attempt of the job")
+		f.between(at+".timeout_ms", w.GetTimeoutMs(), 0, fsm.MaxSignalTimeoutMs, "ms")
+		f.call(at, w.GetParent(), w.GetIdleMs())
+		children += len(w.GetChildren())
+	}
+	f.atMost("waits.children", children, fsm.MaxCheckpoints, "children", " per request")
+}
+
+func addReplay(save *logv1.SaveCheckpoints, r *v1.SaveCheckpointsRequest) {
+	save.Replay, save.Echoed = r.GetReplay(), r.GetEchoed()
+	for _, w := range r.GetWaits() {
+		save.Waits = append(save.Waits, &logv1.NewWait{Name: w.GetName(), TimeoutMs: w.GetTimeoutMs(), Children: w.GetChildren(),
+			After: w.GetAfter(), Parent: w.GetParent(), IdleMs: w.GetIdleMs()})
+	}
+	if forget := r.GetForget(); forget != nil {
+		save.Forget = &logv1.ForgetErrors{Raised: forget.GetRaised()}
+	}
+	if check := r.GetCheckPath(); check != nil {
+		save.CheckPath = &logv1.CheckPath{Signal: check.GetSignal(), Skipped: check.GetSkipped(), Last: check.GetLast()}
+	}
+}
+
+func suspendFrom(s *v1.Suspend) *logv1.Suspend {
+	return &logv1.Suspend{Signal: s.GetSignal(), TimeoutMs: s.GetTimeoutMs(), Waits: s.GetWaits(), Skipped: s.GetSkipped(), BusyMs: s.GetBusyMs()}
+}
+
+// waitStatuses reports the waits as open if nothing was stored, because a fresh retry has replaced the job.
+func waitStatuses(r *v1.SaveCheckpointsRequest, s *logv1.SaveResult) (list []*v1.WaitStatus) {
+	statuses := make([]*logv1.WaitStatus, len(r.GetWaits()))
+	copy(statuses, s.GetWaits())
+	for _, w := range statuses {
+		list = append(list, &v1.WaitStatus{Number: w.GetNumber(), Order: w.GetOrder(), After: w.GetAfter(), TimedOut: w.GetTimedOut(),
+			RemainingMs: w.GetRemainingMs()})
+	}
+	return list
+}
+
+func saveWarning(r *v1.SaveCheckpointsRequest, s *logv1.SaveResult) string {
+	switch {
+	case s.GetRetried() != "":
+		return fmt.Sprintf("%q failed at first and succeeded in a retry, so the signal %q may have been sent for another result. "+
+			"If the signal approves that result, catch the error inside an enclosing step, which makes it final.", s.GetRetried(), r.GetCheckPath().GetSignal())
+	case s.GetDropped():
+		return "The output or the error of a step was not saved, because the job has reached the limit of its replay data or a byte quota. " +
+			"A later attempt will lack that output, or run the failed step again. Use a store for large values, or divide the work among children."
+	}
+	return ""
+}
