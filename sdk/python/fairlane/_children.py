@@ -15,8 +15,9 @@ from ._middleware import Middleware
 from ._network._core import Message
 from ._options_gen import JOB
 from ._results import JobResult
-from ._resumption._checkpoints import PAGE, QUOTA_REASONS, check_name
+from ._resumption._checkpoints import PAGE, QUOTA_REASONS, Record, check_name
 from ._resumption._resume import Resume, used_twice
+from ._resumption._waits import Wait
 
 if TYPE_CHECKING:
     from ._task import Task
@@ -55,7 +56,7 @@ def named_jobs(given: NamedJobs) -> dict[str, NewJob[Any]]:
 
 
 class Family:
-    """The operations of one attempt on its job's children. They block."""
+    """The operations of one attempt on its job's children. The enqueues block."""
 
     def __init__(self, resume: Resume, job: JobInfo, middleware: Sequence[Middleware]) -> None:
         self._resume = resume
@@ -123,30 +124,39 @@ class Family:
                 remedy = "middleware has set it, and must not do so for children"
             raise permanent(InvalidArgument(f"the child {name!r} cannot have {option}, because its parent and name identify it; {remedy}"))
 
-    def wait_for(self, children: Sequence[Child[Any]], when: str) -> list[Any]:
+    async def wait_for(self, children: Sequence[Child[Any]], when: str, *, aio: bool) -> list[Any]:
         """Return the results or outcomes of children, or suspend the job."""
         resume = self._resume
-        with resume.operation():
-            if when not in ("succeeded", "ended"):
-                raise permanent(InvalidArgument(f"when is {when!r}; expected succeeded or ended"))
-            ids = sorted({child.id for child in children} - resume.finished.keys())
-            counts = self._job.children
-            if resume.added_children or not counts or counts.unfinished:
-                self._read(ids, results=False)  # results can be large, and a suspension would discard them
-            found = self._read(ids, results=True)
-            resume.finished.update({id: job for id, job in found.items() if "unreadable" not in job})
-            for child in children:
-                resume.unawaited.pop(child.id, None)
-            jobs = [found.get(child.id) or resume.finished.get(child.id) for child in children]
-            if missing := [child.name for child, job in zip(children, jobs, strict=True) if not job]:
-                raise permanent(ResultsMissing(self._job.id, len(missing), missing[0]))
-            outcomes = [JobResult(job or {}, child._task) for child, job in zip(children, jobs, strict=True)]
-            if when == "ended":
-                return outcomes
-            for child, outcome in zip(children, outcomes, strict=True):
-                if not outcome.succeeded:
-                    raise ChildFailed(child.name, outcome.id, outcome.state, outcome.error)
-            return [outcome.result for outcome in outcomes]
+        if when not in ("succeeded", "ended"):
+            raise permanent(InvalidArgument(f"when is {when!r}; expected succeeded or ended"))
+        ids = sorted({child.id for child in children})
+        if not ids:
+            with resume.operation():
+                return []
+        for id in ids:  # also if this wait loses a race
+            resume.unawaited.pop(id, None)
+        wait = Wait(resume, f"children:{ids[0]}+{len(ids)}+{sum(ids)}", {"children": [str(id) for id in ids]}, aio)
+        found = await wait.run(lambda record: self._read_new(ids, record))
+        jobs = [found.get(child.id) or resume.finished.get(child.id) for child in children]
+        if missing := [child.name for child, job in zip(children, jobs, strict=True) if not job]:
+            raise permanent(ResultsMissing(self._job.id, len(missing), missing[0]))
+        outcomes = [JobResult(job or {}, child._task) for child, job in zip(children, jobs, strict=True)]
+        if when == "ended":
+            return outcomes
+        for child, outcome in zip(children, outcomes, strict=True):
+            if not outcome.succeeded:
+                raise ChildFailed(child.name, outcome.id, outcome.state, outcome.error)
+        return [outcome.result for outcome in outcomes]
+
+    def _read_new(self, ids: Sequence[int], wait: Record) -> dict[int, Message]:
+        """Read the results that this attempt does not have yet."""
+        resume, counts = self._resume, self._job.children
+        ids = [id for id in ids if id not in resume.finished]
+        if not wait.order and (resume.added_children or not counts or counts.unfinished):
+            self._read(ids, results=False)  # results can be large, and a suspension would discard them
+        found = self._read(ids, results=True)
+        resume.finished.update({id: job for id, job in found.items() if "unreadable" not in job})
+        return found
 
     def _read(self, ids: Sequence[int], *, results: bool) -> dict[int, Message]:
         """Read the children that still exist, by first ID. Suspend the job if one is unfinished."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 from ._conversion._native import native
+from ._conversion._object_dict import ObjectDict
 from ._errors import InvalidArgument
 
 T = TypeVar("T")
@@ -72,7 +73,7 @@ def adapter(annotation: Any) -> Any:
 
 def is_model(value: Any) -> bool:
     """Report whether a class or an instance is a model of pydantic 2 or 1."""
-    return hasattr(value, "model_validate") or hasattr(value, "parse_obj")
+    return type(value) is not ObjectDict and (hasattr(value, "model_validate") or hasattr(value, "parse_obj"))
 
 
 def dump_model(model: Any, *, by_name: bool) -> Any:

@@ -142,10 +142,13 @@ class SignalTimeout(FairlaneError):
 
 
 class Suspended(BaseException):
-    """Unwinds a handler whose job waits for ``signal`` or, if that is empty, for its children. It is not an error.
+    """Unwinds a handler whose job waits for ``signal`` or, if that is empty, for a sleep or its children. It is not an error.
 
     ``except Exception`` does not catch it, and catching it changes nothing: the job is suspended whatever the handler does next.
     """
+
+    _sleep = ""
+    _report: Mapping[str, Any] | None = None  # the Suspend message, unless the attributes suffice
 
     def __init__(self, signal: str = "", timeout: timedelta | None = None) -> None:
         super().__init__(signal, timeout)
@@ -153,6 +156,8 @@ class Suspended(BaseException):
         self.timeout = timeout
 
     def __str__(self) -> str:
+        if self._sleep and not self.signal:
+            return f"waiting for the end of the sleep {self._sleep!r}"
         return f"waiting for the signal {self.signal!r}" if self.signal else "waiting for its children"
 
 

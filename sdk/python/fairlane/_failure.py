@@ -15,6 +15,7 @@ from typing import Any
 
 from ._errors import Suspended
 from ._frames import is_internal
+from ._groups import members
 from ._run import Discard, GiveBack, RetryAfter, Snooze
 
 _RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
@@ -48,9 +49,7 @@ def free_locals(error: BaseException | None) -> None:
         if not isinstance(one, BaseException) or id(one) in seen:
             continue
         seen.add(id(one))
-        pending += [one.__cause__, one.__context__, *one.args]
-        if any(kind.__name__ == "BaseExceptionGroup" for kind in type(one).__mro__):  # also the backport for Python 3.10
-            pending += getattr(one, "exceptions", ())
+        pending += [one.__cause__, one.__context__, *one.args, *members(one)]
         for frame, _ in traceback.walk_tb(one.__traceback__):
             if not _may_resume(frame):
                 with contextlib.suppress(RuntimeError):  # it is still executing

@@ -301,8 +301,11 @@ class FakeCore:
             if (awaits_members or "suspension" in path[-1]) and (child := self._next_child(path[-1])):
                 path.append(child)
                 continue
+            if path[-1].get("suspension", {}).get("sleep"):
+                await self.advance(timedelta(milliseconds=max(path[-1]["family"].deadline() - self.limits.now, 1)))
             await self._run_past_limits(path[-1])
-            if "suspension" in path[-1] and (path[-1]["suspension"]["signal"] or self._next_child(path[-1])):
+            suspension = path[-1].get("suspension")
+            if suspension and (suspension["signal"] or suspension.get("sleep") or self._next_child(path[-1])):
                 continue
             if not is_settled(path.pop()):  # another thread or task runs it, or holds its limit
                 if job["state"] not in FINAL:
@@ -312,9 +315,11 @@ class FakeCore:
 
     def _next_child(self, job: Message) -> Message | None:
         """Return the child to run for a suspended or finished job. Raises NoAnswer if the job waits for a signal."""
-        if signal := job.get("suspension", {}).get("signal"):
+        runs_children = "children" in job and ("suspension" not in job or job["family"].awaits_children())
+        child = job["family"].next_child() if runs_children else None
+        if not child and (signal := job.get("suspension", {}).get("signal")):
             raise NoAnswer(f"job {job['id']} waits for the signal {signal!r}; send it with job.signal, or call advance to pass its timeout")
-        return job["family"].next_child() if "children" in job else None
+        return child
 
     async def _run_past_limits(self, job: Message) -> None:
         """Run a job, and skip the time for which its debounce and its limits would delay it."""
@@ -544,7 +549,7 @@ class FakeClient(_Fake, Client):
     a job that waits for a signal: send the signal, or ``advance`` past its timeout, and wait again.
 
     Limits that the test creates with ``set_limit``, debounce times and the expiry of unsealed batches apply, on a clock
-    that only ``advance`` and waiting for a job move: a wait skips the time for which a debounce, a rate or a pause delays
+    that only ``advance`` and waiting for a job move: a wait skips the time for which a sleep, a debounce, a rate or a pause delays
     the job. What needs a cluster raises NotImplementedError or logs a warning; see docs/howto/testing.md.
     """
 

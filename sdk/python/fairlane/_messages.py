@@ -121,10 +121,14 @@ class Children:
 
 @dataclass(frozen=True)
 class Suspension:
-    """What a suspended job waits for: a signal, which times out at the job's ``due``, or its children if ``signal`` is empty."""
+    """What a suspended job waits for: signals, a sleep or, if both are empty, its children. Its ``due`` is the earliest deadline."""
 
     signal: str = _json("signal", str, "")
     since: datetime | None = _json("sinceMs", moment)
+    other_signals: tuple[str, ...] = _json("otherSignals", tuple, ())
+    """Up to 7 more signals that would resume the job."""
+    sleep: str = _json("sleep", str, "")
+    """The name of the sleep that ends first."""
 
 
 def _costs(message: Mapping[str, Any]) -> dict[int, int]:
@@ -208,7 +212,7 @@ class JobInfo:
     checkpoints: int = _json("checkpoints", int, 0)
     """The number of stored steps, cursors, children and signals."""
     checkpoint_owner: int = _json("checkpointOwner", int, 0)
-    """The latest retry in the job's place that started without checkpoints, or 0."""
+    """The latest retry in the job's place that started without checkpoints, or 0. In a handler, it has a random offset."""
     children: Children | None = _json("children", lambda message: read(Children, message))
     """The counts of a job that has enqueued a child."""
     suspension: Suspension | None = _json("suspension", lambda message: read(Suspension, message))
@@ -354,7 +358,8 @@ class Chunk:
 
     ``restarted`` means that the previous attempt failed or was lost and a new one has started: discard what you have
     read. ``skipped`` is the number of bytes before ``offset`` that the cluster dropped because the output exceeded
-    ``max_output_bytes``.
+    ``max_output_bytes``. ``waiting`` marks a chunk without data: the job is suspended until its next attempt begins, and
+    ``signal`` names the signal that it waits for, if any.
     """
 
     data: bytes
@@ -363,3 +368,5 @@ class Chunk:
     offset: int = 0
     skipped: int = 0
     progress: Progress | None = None
+    waiting: bool = False
+    signal: str = ""

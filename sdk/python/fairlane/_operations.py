@@ -407,6 +407,8 @@ class OutputReader:
         self._restarted = False
         self._progress: Progress | None = None
         self._final = ""
+        self._waited = 0  # the latest attempt whose suspension was reported
+        self._waiting: Chunk | None = None  # follows the data of its message
         self._stream: Follower = operations.core.follow("JobService/StreamOutput", self._request)
 
     def _request(self) -> Message:
@@ -416,6 +418,9 @@ class OutputReader:
         """Give the next chunk; None: the job has succeeded and this was all. Another end is raised."""
         self._gaps.advance()
         while not self._final:
+            if waiting := self._waiting:
+                self._waiting, self._given = None, True
+                return self._gaps.watch(waiting)
             try:
                 message = await self._stream.next()
             except FairlaneError as error:
@@ -468,6 +473,9 @@ class OutputReader:
             self._final = state
         elif last:
             self._stream.close()
+        if "waiting" in message and self._waited < attempt:
+            self._waited = attempt
+            self._waiting = Chunk(b"", attempt, offset=self._offset, waiting=True, signal=message["waiting"].get("signal", ""))
         if not (data or skipped or self._restarted or progress):
             return None
         chunk = Chunk(data, self._attempt, self._restarted, start, skipped, progress)

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall
 from ._children import Child, Family, NamedJobs, listed_children, named_jobs
+from ._network._http import run as without_loop
 from ._options_gen import Duration, OptionArguments
 from ._results import JobResult
-from ._resumption import _steps
+from ._resumption import _cursors, _steps, _waits
 from ._resumption._checkpoints import check_name
 from ._resumption._resume import Resume
 
@@ -38,9 +39,10 @@ class Resumable:
     _pid = 0  # of the process that runs the attempt
     _middleware: Sequence[Middleware] = ()
     _resume: Resume | None = None  # most jobs never need one
+    _preamble: bytearray | None = None  # the start of the output, until there is a Resume
 
     def _resuming(self) -> Resume:
-        return self._resume or vars(self).setdefault("_resume", Resume(self._sink, self._pid))
+        return self._resume or vars(self).setdefault("_resume", Resume(self._sink, self._pid, bytes(self._preamble or b"")))
 
     def _blocking(self, method: str) -> Resume:
         with contextlib.suppress(RuntimeError):
@@ -61,9 +63,15 @@ class Resumable:
         """Return the value that is saved under ``name``, or call ``function(*args, **kwargs)`` and save its value.
 
         This returns after the commit. The value is always decoded from its saved form, into the function's annotated
-        return type. An exception is not saved. A crash before the commit repeats the call, so see ``step_key``.
+        return type if that fits. Without one, a model or a dataclass becomes a dict that also has the object's attributes.
+        An exception and the output are saved too, and replayed as docs/features/replay.md describes. A crash before the
+        commit repeats the call, so see ``step_key``.
         """
         return _steps.Step(self._blocking("step"), name, function, args, kwargs).run()
+
+    def step_as(self, type: type[T], name: str, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Like ``step``, with ``type`` in place of the function's return annotation: ``run.step_as(Place, "ask", lambda: ...)``."""
+        return _steps.Step(self._blocking("step_as"), name, function, args, kwargs, type).run()
 
     def step_key(self, name: str) -> str:
         """Return an idempotency key for a step's provider. It is the same in every attempt and retry, except in a fresh retry."""
@@ -72,7 +80,7 @@ class Resumable:
 
     def save(self, name: str, value: object) -> None:
         """Overwrite a cursor, such as the position of a loop, and return after the commit."""
-        _steps.save(self._blocking("save"), name, _steps.encode_cursor(name, value))
+        _cursors.save(self._blocking("save"), name, _cursors.encode_cursor(name, value))
 
     @overload
     def load(self, name: str, default: None = None) -> Any: ...
@@ -84,7 +92,7 @@ class Resumable:
     def load(self, name: str, default: D, *, type: type[T]) -> T | D: ...
     def load(self, name: str, default: Any = None, *, type: Any = None) -> Any:
         """Return a cursor, or ``default`` if it was never saved. It is decoded into ``type``, or else into the default's class."""
-        return _steps.load(self._blocking("load"), name, default, type)
+        return _cursors.load(self._blocking("load"), name, default, type)
 
     @overload
     def enqueue(self, name: str, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Child[T]: ...
@@ -111,7 +119,7 @@ class Resumable:
         Raises ChildFailed for the first unsuccessful child, unless ``when="ended"`` asks for outcomes instead of results.
         Raises ResultsMissing if a child has been deleted.
         """
-        return self._family(self._blocking("wait_for")).wait_for(listed_children(children), when)
+        return without_loop(self._family(self._blocking("wait_for")).wait_for(listed_children(children), when, aio=False))
 
     @overload
     def wait_for_signal(self, name: str, timeout: Duration) -> Any: ...
@@ -122,7 +130,11 @@ class Resumable:
 
         Raises SignalTimeout once ``timeout``, at most 30 days, has passed without the signal.
         """
-        return _steps.wait_for_signal(self._blocking("wait_for_signal"), name, timeout, type)
+        return without_loop(_waits.wait_for_signal(self._blocking("wait_for_signal"), name, timeout, type, aio=False))
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Suspend the job for ``duration``, at most 30 days, as ``wait_for`` does. A later attempt does not repeat the sleep."""
+        without_loop(_waits.sleep(self._blocking("sleep"), name, duration, aio=False))
 
 
 class AsyncRun:
@@ -140,9 +152,13 @@ class AsyncRun:
         """See ``Run.step``. The function runs on the event loop; for one that blocks, use ``step(name, asyncio.to_thread, function)``."""
         return await _steps.Step(self._resume, name, function, args, kwargs).run_async()
 
+    async def step_as(self, type: type[T], name: str, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """See ``Run.step_as``."""
+        return await _steps.Step(self._resume, name, function, args, kwargs, type).run_async()
+
     async def save(self, name: str, value: object) -> None:
         """See ``Run.save``."""
-        await self._resume.offload(_steps.save, self._resume, name, _steps.encode_cursor(name, value))
+        await self._resume.offload(_cursors.save, self._resume, name, _cursors.encode_cursor(name, value))
 
     @overload
     async def load(self, name: str, default: None = None) -> Any: ...
@@ -154,7 +170,7 @@ class AsyncRun:
     async def load(self, name: str, default: D, *, type: type[T]) -> T | D: ...
     async def load(self, name: str, default: Any = None, *, type: Any = None) -> Any:
         """See ``Run.load``."""
-        return await self._resume.offload(_steps.load, self._resume, name, default, type)
+        return await self._resume.offload(_cursors.load, self._resume, name, default, type)
 
     @overload
     async def enqueue(self, name: str, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Child[T]: ...
@@ -174,7 +190,7 @@ class AsyncRun:
     async def wait_for(self, children: Iterable[Child[T]], *, when: Literal["ended"]) -> list[JobResult[T]]: ...
     async def wait_for(self, children: Iterable[Child[Any]], *, when: str = "succeeded") -> list[Any]:
         """See ``Run.wait_for``."""
-        return await self._resume.offload(self._family.wait_for, listed_children(children), when)
+        return await self._family.wait_for(listed_children(children), when, aio=True)
 
     @overload
     async def wait_for_signal(self, name: str, timeout: Duration) -> Any: ...
@@ -182,4 +198,8 @@ class AsyncRun:
     async def wait_for_signal(self, name: str, timeout: Duration, *, type: type[T]) -> T: ...
     async def wait_for_signal(self, name: str, timeout: Duration, *, type: Any = None) -> Any:
         """See ``Run.wait_for_signal``."""
-        return await self._resume.offload(_steps.wait_for_signal, self._resume, name, timeout, type)
+        return await _waits.wait_for_signal(self._resume, name, timeout, type, aio=True)
+
+    async def sleep(self, name: str, duration: Duration) -> None:
+        """See ``Run.sleep``."""
+        await _waits.sleep(self._resume, name, duration, aio=True)

@@ -12,12 +12,14 @@ from numbers import Integral
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, overload
 
 from ._errors import InvalidArgument, Suspended
+from ._groups import is_permanent, leaves
 from ._messages import JobInfo, Prerequisites
 from ._once import Once, Warn
 from ._options import duration
 from ._options_gen import Duration
 from ._results import Cursor, Results
 from ._resumable import Resumable
+from ._resumption._transcript import MAX_PREAMBLE
 
 if TYPE_CHECKING:
     from ._resumption._checkpoints import Checkpoints
@@ -53,7 +55,10 @@ class Cancelled(Stopped):
 
 
 class Draining(Stopped):
-    """The shutdown grace period has expired. If the handler raises, the job is released; if it returns, the job succeeds."""
+    """The worker is shutting down, and the grace period has expired or the handler is between two steps.
+
+    If the handler raises, the job is released; if it returns, the job succeeds, unless a step was kept from starting.
+    """
 
     reason = "DRAINING"
 
@@ -135,6 +140,19 @@ class GiveBack(Exception):
         return self.why or "the handler cannot run the job on this worker"
 
 
+def decisive(error: BaseException, retries: Callable[[BaseException], bool] | None = None) -> BaseException:
+    """Return the member of an exception group that decides the job's outcome, or else ``error``. ``retries`` is the task's rule."""
+    found = leaves(error)
+    for one in found:
+        if isinstance(one, Discard):
+            return one
+    for kind in (Stopped, Suspended, RateLimited, GiveBack, RetryAfter, Snooze):
+        if matches := [one for one in found if isinstance(one, kind)]:
+            final = (one for one in found if (not retries(one) if retries else is_permanent(one)))
+            return next(final, max(matches, key=lambda one: getattr(one, "delay", timedelta(0))))
+    return error
+
+
 class Sink(Protocol):
     """Where a run's output goes, and what tells that it is over."""
 
@@ -180,8 +198,12 @@ class Run(Resumable):
 
     @property
     def last_attempt(self) -> bool:
-        """Whether a failure of this attempt uses up ``max_attempts``. Snoozed and released attempts do not count."""
-        return self.job.charged + 1 >= self.job.max_attempts
+        """Whether a failure of this attempt uses up ``max_attempts``. Snoozed and released attempts do not count.
+
+        Unless ``max_attempts`` is set explicitly, saving a new step renews the attempts, so this can become false.
+        """
+        renewed = self._resume and self._resume.journal.renewed
+        return (0 if renewed else self.job.charged) + 1 >= self.job.max_attempts
 
     @property
     def fence(self) -> int:
@@ -254,6 +276,7 @@ class Run(Resumable):
 
     def will_retry(self, error: BaseException) -> bool:
         """Return whether the job runs again if the handler raises ``error``, unless it is cancelled or expires first."""
+        error = (self._resume and self._resume.failure) or decisive(error, self._retries)
         if isinstance(error, (Snooze, GiveBack, Draining, Suspended)):
             return True
         if self._resume and self._resume.suspension and not isinstance(error, Stopped):
@@ -269,9 +292,16 @@ class Run(Resumable):
 
         In a thread, this blocks while 1 MiB is unacknowledged. In an ``async def`` handler it never blocks, so call
         ``await run.drain()`` periodically for backpressure. Raises ClaimLost or Cancelled once the claim is lost or the
-        job is cancelled.
+        job is cancelled. If the cluster permanently rejects output, the attempt fails with OUTPUT_REJECTED.
         """
-        self._sink.write(text.encode() if isinstance(text, str) else bytes(text), not _on_loop())
+        data = text.encode() if isinstance(text, str) else bytes(text)
+        if self._resume:
+            data = self._resume.filter_output(data)
+        elif self._preamble is None:
+            self._preamble = bytearray(data[:MAX_PREAMBLE])
+        elif len(self._preamble) < MAX_PREAMBLE:
+            self._preamble += data[: MAX_PREAMBLE - len(self._preamble)]
+        self._sink.write(data, not _on_loop())
 
     def set_output_interval(self, interval: Duration) -> None:
         """Set how long the text of this attempt's later writes can stay buffered: a timedelta or seconds, from 0 to 60.

@@ -13,7 +13,7 @@ from ._messages import _json, _value, read
 from ._network._core import Message, from_bytes
 from ._options import moment
 from ._resumption._checkpoints import LIST, PAGE, SIGNAL_JOB, check_name
-from ._resumption._steps import encode
+from ._resumption._cursors import encode
 
 if TYPE_CHECKING:
     from ._operations import Operations

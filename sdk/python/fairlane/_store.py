@@ -28,7 +28,7 @@ class Store(ABC):
     """
 
     threshold: int = 256 << 10
-    """Values of more than this many bytes go into the store. For checkpoints, it is at most 16 KiB."""
+    """Values of more than this many bytes go into the store. For checkpoints, it is at most 16 KiB, and less once a job has many."""
     max_size: int = 256 << 20
     """Larger values are neither written nor read, which limits the memory that a reference can make a worker use."""
 

@@ -12,6 +12,7 @@ from opentelemetry.context import Context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from . import Cancelled, Draining, GiveBack, Middleware, OutgoingJob, Run, Snooze, Suspended, __version__
+from ._run import decisive
 
 __all__ = ["Tracing"]
 
@@ -74,10 +75,10 @@ def _span(
     ) as span:
         try:
             yield span
-        except _NOT_ERRORS as interruption:
-            span.set_attribute("fairlane.job.interrupted_by", type(interruption).__name__)
-            raise
         except BaseException as error:
+            if isinstance(interruption := decisive(error), _NOT_ERRORS):
+                span.set_attribute("fairlane.job.interrupted_by", type(interruption).__name__)
+                raise
             _record(span, error)
             raise
 

@@ -20,6 +20,7 @@ from ._fakes._recording import RecordingRun
 from ._messages import JobInfo, Prerequisites, Suspension, read
 from ._network._core import Message, from_bytes
 from ._resumption._checkpoints import CURSOR, STEP
+from ._resumption._waits import MAX_TIMEOUT
 
 __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 
@@ -63,7 +64,17 @@ class FakeRun(RecordingRun):
         return child and {**child, **self._outcomes.get(child["childName"], {})}
 
     def next_attempt(self, *, children: Mapping[str, object] | None = None, signals: Mapping[str, object] | None = None) -> FakeRun:
-        """Return the job's next attempt, which shares this one's checkpoints, with further outcomes of children and signals."""
+        """Return the job's next attempt, which shares this one's checkpoints, with further outcomes of children and signals.
+
+        After a suspension, the errors of steps are replayed and the sleeps are over. Otherwise, failed steps run again.
+        """
+        if self._resume:
+            self._resume.report_echoes()
+        if not self.suspension:
+            self._ledger.errors.clear()
+        for name, wait in self._ledger.waits.items():
+            if name.startswith("sleep:"):
+                wait["deadline"] -= MAX_TIMEOUT.total_seconds() * 1000
         charged = self.job.charged + (not self.suspension)
         run = FakeRun(replace(self.job, attempt=self.attempt + 1, fence=self.fence + 1, charged=charged))
         run._ledger, run._children, run._outcomes = self._ledger, self._children, self._outcomes
@@ -93,7 +104,8 @@ class FakeRun(RecordingRun):
     @property
     def suspension(self) -> Suspension | None:
         """What this attempt has suspended the job for, even if the handler caught Suspended."""
-        return Suspension(self._resume.suspension[0]) if self._resume and self._resume.suspension else None
+        suspension = self._resume and self._resume.suspension
+        return Suspension(suspension.signal, sleep=suspension.sleep) if suspension else None
 
 
 def _encoded(value: object) -> str:

@@ -29,6 +29,12 @@ def _hyphens(*files: str) -> list[Difference]:
 
 
 _HYPHENS = "a queue name can now contain a hyphen"
+_REJECTED_OUTPUT = Difference(
+    "test_reporting.py",
+    "self.assertEqual(self.result(talk, 100_000), 100_000)",
+    'self.assertIn("OUTPUT_REJECTED", self.error(talk, 100_000))',
+    "corrected: a job no longer succeeds with incomplete output",
+)
 
 _FC34218 = [
     *_hyphens("test_client.py"),
@@ -119,6 +125,7 @@ _FC34218 = [
 ]
 
 _246FB86 = [
+    _REJECTED_OUTPUT,
     *_private("django_project/builtin_tasks.py", {"_results import _exception_path": "_errors import exception_path as _exception_path"}),
     *(Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), _HYPHENS) for old in ('queue_name="my-queue"', '["a-b"]')),
     *_hyphens("test_client.py", "test_fake.py", "test_isolation.py", "test_middleware.py"),
@@ -167,6 +174,21 @@ _246FB86 = [
 ]
 
 _825FA3E3 = [
+    _REJECTED_OUTPUT,
+    *(
+        Difference("test_resume.py", old, new, "corrected: a step's key differs between clusters")
+        for old, new in (('f"{job.id}:page"', "mock.ANY"), ('f"{third.id}:page"', "mock.ANY"), ('f"{job.id}:pay"', "self.log.calls[0]"))
+    ),
+    Difference(
+        "resumable.py",
+        "    async def other():\n",
+        "    async def other():\n        ended.set()\n",
+        "a wait now blocks while a step runs, so a step cannot wait until it has raised",
+    ),
+    *(
+        Difference("test_resume.py", old, new, "the test counts requests through a private name, and a wait is now recorded")
+        for old, new in (('(2, ["a"], 8)', '(2, ["a"], 12)'), ("(2, 2, 0))", "(2, 2, 3))"), ("(21, 2)", "(3 + 21, 2)"))
+    ),
     *_private(
         "test_attempts.py", {"TimedOut, _interrupt, task, testing": "TimedOut, task, testing\nfrom fairlane._workers import _interrupt"}
     ),

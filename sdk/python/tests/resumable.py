@@ -364,12 +364,10 @@ async def concurrent(r, run, log):
         return log.paid("slow")
 
     async def other():
-        try:
-            if log.has("fail"):
-                raise Discard("failed")
-            await r.wait_for_signal("go", HOUR)
-        finally:
-            ended.set()
+        ended.set()
+        if log.has("fail"):
+            raise Discard("failed")
+        await r.wait_for_signal("go", HOUR)
 
     if isinstance(r, Blocking):
         threading.Thread(target=run.step, args=("slow", slow)).start()

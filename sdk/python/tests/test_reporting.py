@@ -92,9 +92,9 @@ class RejectionTest(ProxiedTest):
             self.assertEqual(b"".join(chunk.data for chunk in job.stream()), b"0123456789" * 10_000)
             self.assertRegex(self.error(complain, 20_000), r"(?s)^ValueError: xxx.*client_max_body_size")
 
-    def test_output_that_never_fits_is_dropped_with_a_warning(self):
+    def test_output_that_never_fits_fails_the_attempt(self):
         with self.worker(talk, client=self.behind_proxy(8000, output_limit=10)):
-            self.assertEqual(self.result(talk, 100_000), 100_000)
+            self.assertIn("OUTPUT_REJECTED", self.error(talk, 100_000))
             self.assertIn("client_max_body_size", until(lambda: self.logged("dropped the remaining output"))[0])
 
 

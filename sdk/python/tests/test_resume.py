@@ -84,7 +84,7 @@ class Cases(Base):
     def test_steps_and_cursors_outlive_an_attempt_and_costs_add_up(self):
         self.work()
         job = self.play(resumable.fails_midway)
-        self.assertEqual((job.wait(PATIENCE), self.log.calls), ([2, None, f"{job.id}:page"], ["a", "b"]))
+        self.assertEqual((job.wait(PATIENCE), self.log.calls), ([2, None, mock.ANY], ["a", "b"]))
         info = job.get()
         self.assertEqual((info.total_cost, info.attempt_costs, [one.cost for one in job.attempts()]), (30, {1: 10, 2: 20}, [10, 20]))
         until(lambda: not job.checkpoints(), "the deletion of the checkpoints")
@@ -100,13 +100,16 @@ class Cases(Base):
         self.assertEqual((self.saved(second)["attempts"], self.log.calls), (4, ["a", "b"]))
         (self.log.directory / "broken").unlink()
         third = second.retry(fresh=True)
-        self.assertEqual((third.wait(PATIENCE), self.log.calls), ([2, None, f"{third.id}:page"], ["a", "b"] * 2))
+        self.assertEqual((third.wait(PATIENCE), self.log.calls), ([2, None, mock.ANY], ["a", "b"] * 2))
 
     def test_a_manual_retry_keeps_the_key_of_a_step_that_was_never_saved(self):
         self.work()
         self.failure(job := self.play(resumable.fails_in_its_first_step))
         self.failure(job.retry())
-        self.assertEqual(self.log.calls, [f"{job.id}:pay"] * 2)
+        self.assertEqual(self.log.calls, [self.log.calls[0]] * 2)
+        self.assertRegex(self.log.calls[0], r"^\d+:pay$")
+        self.failure(self.fl.job(job.get().retried_as).retry(fresh=True))
+        self.assertNotEqual(self.log.calls[2], self.log.calls[0])
 
     def test_a_step_returns_the_decoded_value_in_the_first_attempt(self):
         self.work()
@@ -429,7 +432,7 @@ class ThreadsTest(OnCluster, Cases, unittest.TestCase):
         self.intercept(lose_each_first_response)
         self.work()
         job = self.play(resumable.counts_and_enqueues, max_attempts=1)
-        self.assertEqual((job.wait(PATIENCE), self.log.calls, len(saves)), (2, ["a"], 8))
+        self.assertEqual((job.wait(PATIENCE), self.log.calls, len(saves)), (2, ["a"], 12))
         self.assertEqual(job.get().children.total, 1)
 
 
@@ -510,10 +513,10 @@ class WorkerTest(OnCluster, ProgramTest):
         self.intercept(record)
         self.work(slots=8)
         self.assertEqual(self.play(resumable.many_children, labels={"count": "1001"}).wait(PATIENCE), sum(range(1001)))
-        self.assertEqual((count("EnqueueChildren"), count("ListCheckpoints"), count("SaveCheckpoints")), (2, 2, 0))
+        self.assertEqual((count("EnqueueChildren"), count("ListCheckpoints"), count("SaveCheckpoints")), (2, 2, 3))
         self.assertLessEqual(count("ListPrerequisites"), 4)
         self.play(resumable.parallel_steps, lease=HOUR).wait(PATIENCE)
-        self.assertEqual((count("SaveCheckpoints"), count("ListCheckpoints")), (21, 2))
+        self.assertEqual((count("SaveCheckpoints"), count("ListCheckpoints")), (3 + 21, 2))
 
     def test_a_quota_suspends_a_parent_until_its_children_have_made_room(self):
         self.operator().set_user(self.queue, max_jobs=3)

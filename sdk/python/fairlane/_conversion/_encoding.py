@@ -17,6 +17,7 @@ from typing import Any
 from .._converters import adapter, converter, dump_model, is_model
 from .._errors import InvalidArgument
 from ._native import native
+from ._object_dict import ObjectDict
 
 Plain = bool | int | float | str | list[Any] | dict[str, Any] | None
 
@@ -56,7 +57,7 @@ def encode(value: Any, where: str, extended: bool = False, lenient: bool = False
         if not math.isfinite(value):
             raise InvalidArgument(f"{where} is {value}, which JSON cannot represent; send None or a string")
         return float(value)
-    if cls is not dict and cls is not list:
+    if cls is not dict and cls is not list and cls is not ObjectDict:
         return _encode_object(value, where, extended, lenient)
     return _encode_container(value, where, extended, lenient)
 

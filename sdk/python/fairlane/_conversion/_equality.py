@@ -16,6 +16,7 @@ from .._converters import adapter, converter, is_model
 from ._annotations import has_choice
 from ._encoding import encode, item_type
 from ._native import native
+from ._object_dict import ObjectDict
 
 
 class Difference(NamedTuple):
@@ -32,6 +33,10 @@ def difference(sent: Any, got: Any) -> Difference | None:
     if sent is got or cls is type(got) and cls in (str, int, float) and sent == got:
         return None
     if cls is list and type(got) is list and (only := item_type(sent)) and only is item_type(got) and sent == got:
+        return None
+    if type(got) is ObjectDict and not isinstance(sent, dict):
+        return difference(sent, got._object)
+    if cls is ObjectDict and type(got) is type(getattr(sent, "_object", sent)) is not ObjectDict and encode(got, "") == sent:
         return None
     if converter(cls):
         return None if converter(type(got)) is converter(cls) and _equal(sent, got) else _changed(sent, got)

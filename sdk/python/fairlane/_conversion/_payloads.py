@@ -19,6 +19,7 @@ from .._store import KEY, Store
 MAX_PAYLOAD = 1 << 20  # bytes that the cluster accepts as arguments or as a result
 MAX_CHECKPOINT = 256 << 10  # bytes that the cluster accepts as the value of a step, a cursor or a signal
 CHECKPOINT_THRESHOLD = 16 << 10  # larger values go into the store, because all checkpoints of a job share 2 MiB
+REFERENCE_BYTES = 110  # the approximate size of a reference
 MARK = b"\0fls"
 _REFERENCE = MARK + b"{"
 _MAX_REFERENCE = 1024
@@ -59,10 +60,10 @@ class Payloads:
         result = _codec.encode_result(self.codec, result)
         return _put(self.store, result, "bytes", "result") or result
 
-    def encode_checkpoint(self, value: bytes, what: str) -> bytes:
+    def encode_checkpoint(self, value: bytes, what: str, threshold: int = CHECKPOINT_THRESHOLD) -> bytes:
         """Transform the value of a step, a cursor or a signal. ``what`` names it in errors."""
         value = _codec.encode_result(self.codec, value, what)
-        value = _put(self.store, value, "bytes", what, CHECKPOINT_THRESHOLD) or value
+        value = _put(self.store, value, "bytes", what, threshold) or value
         if len(value) > MAX_CHECKPOINT:
             raise FairlaneError(
                 "TOO_LARGE",

@@ -85,8 +85,8 @@ def end_attempt(job: Message, ended: Message, now: int) -> None:
         return
     state, delay = "", 0
     if "suspend" in ended:
-        attempt["outcome"], timeout = "suspended", int(ended["suspend"].get("timeoutMs", 0))
-        job.update(state="JOB_STATE_SCHEDULED", fence=0, worker="", startedMs=0, dueMs=timeout and now + timeout, startByMs=0, resumed=True)
+        attempt["outcome"] = "suspended"
+        job.update(state="JOB_STATE_SCHEDULED", fence=0, worker="", startedMs=0, dueMs=0, startByMs=0, resumed=True)
         job["suspension"] = {"signal": ended["suspend"].get("signal", ""), "sinceMs": now}
         return
     if "success" in ended:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 
 from .._messages import enum_word
@@ -17,6 +18,7 @@ class Family:
     def __init__(self, job: Message) -> None:
         self.job = job  # the current one
         self.ledger = Ledger()
+        self.awaited: list[Message] = []  # the waits of the latest suspension
         self.children: dict[str, Message] = {}  # the current jobs, by first ID
         self._unfinished: deque[Message] = deque()  # may still have children that have ended
         self._outcomes: dict[str, str] = {}  # by first ID
@@ -53,14 +55,36 @@ class Family:
             self._unfinished.popleft()
         return self._unfinished[0] if self._unfinished else None
 
+    def awaits_children(self) -> bool:
+        """Report whether children can end the suspension."""
+        return not self.awaited or any("children" in wait for wait in self.awaited)
+
+    def deadline(self) -> float:
+        """Return the earliest deadline of the suspension."""
+        return min((wait["deadline"] for wait in self.awaited), default=math.inf)
+
+    def suspend(self, numbers: list[str], now: int) -> None:
+        """Show the waits of a new suspension in the job's record. ``now`` is on the clock of their deadlines."""
+        waits = (wait for wait in self.ledger.waits.values() if str(wait["number"]) in numbers)
+        self.awaited = sorted(waits, key=lambda wait: wait["deadline"])
+        names = [wait["name"].partition(":") for wait in self.awaited]
+        signals, sleeps = ([name for kind, _, name in names if kind == wanted] or [""] for wanted in ("signal", "sleep"))
+        self.job["suspension"].update(signal=signals[0], otherSignals=signals[1:8], sleep=sleeps[0])
+        if self.deadline() < math.inf:
+            self.job["dueMs"] = self.job["suspension"]["sinceMs"] + int(self.deadline()) - now
+
     def wake(self) -> bool:
         """Make the job pending if it is suspended and has what it waits for, and report whether that happened."""
         job = self.job
         if "suspension" not in job:
             return False
-        signal = job["suspension"]["signal"]
-        if (signal and (SIGNAL, signal) not in self.ledger.entries) or (not signal and self._counts["unfinished"]):
-            return False
+        if len(self.awaited) <= 1 and self.awaits_children():
+            if self._counts["unfinished"]:
+                return False
+        else:
+            self.ledger.end_waits(-math.inf, self.children.get)
+            if not any("order" in wait for wait in self.awaited):
+                return False
         del job["suspension"]
         job.update(state="JOB_STATE_PENDING", dueMs=0)
         return True
@@ -73,7 +97,11 @@ class Family:
                 state = self.children[one["child"]]["state"]
                 entries[type, name] = {**one, "needsRetry": state in FINAL and state != "JOB_STATE_SUCCEEDED"}
         self.job.pop("children", None)
+        previous = self.ledger
         self.job, self.ledger, retry["family"] = retry, Ledger(entries), self
+        for name, wait in previous.waits.items():
+            if name.startswith("sleep:") or (SIGNAL, name.removeprefix("signal:")) in entries:
+                self.ledger.waits[name] = wait
         self.publish()
 
     def forget(self) -> None:

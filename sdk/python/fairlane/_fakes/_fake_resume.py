@@ -17,7 +17,7 @@ from ._memory_checkpoints import MemoryCheckpoints
 
 
 class FakeResume:
-    """``now`` times the timeouts of signals, and ``woken`` is called with each job whose suspension ends.
+    """``now`` times signals and sleeps, and ``woken`` is called with each job whose suspension ends.
 
     ``add`` creates a job from its request, and ``retry`` retries one in place. Both return the new job, and do not run it.
     """
@@ -35,13 +35,13 @@ class FakeResume:
         self._woken = woken
         self._add = add
         self._retry = retry
-        self._timeouts: dict[str, tuple[int, Message]] = {}  # the jobs that have waited for a signal, with the time of its timeout
+        self._timeouts: dict[str, tuple[float, Message]] = {}  # the jobs that have been suspended, with their earliest deadline
 
     def checkpoints(self, job: Message, payloads: Payloads) -> Checkpoints:
         """Return the view of a job's running attempt."""
         family = family_of(job)
         add_child, child = functools.partial(self._add_child, family), functools.partial(self._child, family)
-        return MemoryCheckpoints(int(job["id"]), job["attempt"], family.ledger, payloads, add_child, child)
+        return MemoryCheckpoints(int(job["id"]), job["attempt"], family.ledger, payloads, add_child, child, self._now)
 
     def _child(self, family: Family, origin: str) -> Message | None:
         child = family.children.get(origin)
@@ -68,8 +68,10 @@ class FakeResume:
         if job["state"] == "JOB_STATE_SUCCEEDED":
             family.forget()
         family.publish()
-        if "suspension" in job and not family.wake() and (timeout := int(ended["suspend"].get("timeoutMs", 0))):
-            self._timeouts[job["id"]] = self._now() + timeout, job
+        if "suspension" in job:
+            family.suspend(ended["suspend"].get("waits", []), self._now())
+            if not family.wake():
+                self._timeouts[job["id"]] = family.deadline(), job
 
     def signal(self, job: Message, request: Message) -> Message:
         """Respond to SignalJob."""
@@ -81,21 +83,25 @@ class FakeResume:
     def _set(self, job: Message, name: str, fields: Message) -> bool:
         family = family_of(job)
         stored = family.ledger.set_signal(name, {**fields, "job": job["id"], "attempt": job.get("attempt", 0)})
-        family.publish()
-        if family.wake():
-            self._timeouts.pop(job["id"], None)
-            self._woken(job)
+        self._wake(family)
         return stored
 
+    def _wake(self, family: Family) -> None:
+        family.ledger.end_waits(self._now(), family.children.get)
+        family.publish()
+        if family.wake():
+            self._timeouts.pop(family.job["id"], None)
+            self._woken(family.job)
+
     def next_timeout(self) -> float:
-        """Return when the next signal times out; infinite if none does."""
+        """Return when the next signal times out or sleep ends; infinite if none does."""
         return min((at for at, _ in self._timeouts.copy().values()), default=math.inf)
 
     def expire(self) -> None:
         """Store the timeouts that are due."""
         for id, (at, job) in self._timeouts.copy().items():
             if at <= self._now() and self._timeouts.pop(id, None) and "suspension" in job:
-                self._set(job, job["suspension"]["signal"], {"timedOut": True})
+                self._wake(job["family"])
 
     def retried(self, job: Message, retry: Message, *, fresh: bool) -> list[Message]:
         """Put a retry in the place of a parent or a child. Returns the children that a fresh retry leaves to be cancelled."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+import itertools
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -10,12 +12,14 @@ from collections.abc import Callable, Mapping
 from .._conversion._payloads import Payloads
 from .._errors import FairlaneError
 from .._network._core import Message
-from .._resumption._checkpoints import CHILD, CURSOR, ENQUEUE, LIST, SAVE, SIGNAL, STEP, Checkpoints
+from .._resumption._checkpoints import CHILD, CURSOR, ENQUEUE, ERROR, LIST, OVERHEAD, SAVE, SIGNAL, STEP, WAIT, Checkpoints
+from ._fake_control import has_ended
 
 _MAX_COUNT = 10_000
 _MAX_BYTES = 2 << 20
-_OVERHEAD = 64  # bytes that each checkpoint counts beside its name and value
 _TYPES = (STEP, CURSOR, CHILD, SIGNAL)
+
+_orders = itertools.count(1)  # only their sequence matters, so all jobs share them
 
 
 class Ledger:
@@ -23,6 +27,8 @@ class Ledger:
 
     def __init__(self, entries: Mapping[tuple[str, str], Message] | None = None) -> None:
         self.entries = dict(entries or {})
+        self.errors: dict[str, Message] = {}
+        self.waits: dict[str, Message] = {}
         self._bytes = sum(map(_size, self.entries.values()))
         self._lock = threading.Lock()
 
@@ -44,8 +50,26 @@ class Ledger:
             if old.get("timedOut"):
                 raise FairlaneError("WRONG_STATE", f"the signal {name!r} has timed out", code="FL1203")
             return False
-        self.put({"type": SIGNAL, "name": name, **fields})
+        self.put({"type": SIGNAL, "name": name, "arrival": next(_orders), **fields})
         return True
+
+    def end_waits(self, now: float, child: Callable[[str], Message | None]) -> None:
+        """Give the waits that are over their order: signals as they arrived, then children, then deadlines."""
+        ended: list[tuple[int, float, str]] = []
+        for name, wait in self.waits.copy().items():
+            if "order" in wait:
+                continue
+            signal = name.startswith("signal:") and self.entries.get((SIGNAL, name.removeprefix("signal:")))
+            if signal:
+                ended.append((0, signal["arrival"], name))
+            elif "children" in wait and all(has_ended(job) for job in map(child, reversed(wait["children"])) if job):
+                ended.append((1, wait["number"], name))
+            elif wait["deadline"] <= now:
+                ended.append((2, wait["deadline"], name))
+                if name.startswith("signal:"):
+                    self.set_signal(name.removeprefix("signal:"), {"timedOut": True, "job": wait["job"], "attempt": wait["attempt"]})
+        for _, _, name in sorted(ended):
+            self.waits[name]["order"] = next(_orders)
 
     def page(self, request: Message) -> Message:
         """Respond to ListCheckpoints, in one page."""
@@ -53,11 +77,13 @@ class Ledger:
             listed = [one] if (one := self.entries.get((request["type"], request["name"]))) else []
         else:
             listed = sorted(self.entries.copy().values(), key=lambda one: (_TYPES.index(one["type"]), one["name"]))
+        if request.get("replay"):
+            listed += [*self.errors.values(), *self.waits.values()]
         return {"checkpoints": listed if request.get("values") else [{**one, "value": ""} for one in listed]}
 
 
 def _size(checkpoint: Message) -> int:
-    return _OVERHEAD + len(checkpoint["name"].encode()) + checkpoint["sizeBytes"]
+    return OVERHEAD + len(checkpoint["name"].encode()) + checkpoint["sizeBytes"]
 
 
 class MemoryCheckpoints(Checkpoints):
@@ -71,8 +97,11 @@ class MemoryCheckpoints(Checkpoints):
         payloads: Payloads,
         add_child: Callable[[str, Message], str],
         child: Callable[[str], Message | None],
+        now: Callable[[], int] = lambda: 0,
     ) -> None:
-        super().__init__(job, len(ledger.entries), payloads)
+        super().__init__(job, len(ledger.entries), len(ledger.errors) + len(ledger.waits), payloads)
+        self._replay = True
+        self._now = now
         self._saved_by = {"job": job, "attempt": attempt}
         self._ledger = ledger
         self._add_child = add_child
@@ -89,12 +118,30 @@ class MemoryCheckpoints(Checkpoints):
             if method == ENQUEUE:
                 return self._enqueue(message["children"])
             if method == SAVE:
-                (new,) = message["checkpoints"]
-                self._ledger.put({**new, **self._saved_by})
-                return {}
+                return self._save(message)
             jobs = (job for id in message["childIds"] if (job := self._child(id)))
             omitted = ("json", "data") if message["results"] else ("json", "data", "result")
             return {"jobs": [{name: value for name, value in job.copy().items() if name not in omitted} for job in jobs]}
+
+    def _save(self, request: Message) -> Message:
+        ledger, waits = self._ledger, request.get("waits", ())
+        if "forget" in request:
+            ledger.errors.clear()
+        for name in request.get("echoed", ()):
+            ledger.entries[STEP, name]["echoed"] = True
+        for new in waits:
+            deadline = self._now() + float(new.get("timeoutMs", math.inf))
+            ledger.waits.setdefault(new["name"], {**new, **self._saved_by, "type": WAIT, "number": next(_orders), "deadline": deadline})
+        if waits:
+            ledger.end_waits(self._now(), self._child)
+        order = next(_orders)
+        for new in request.get("checkpoints", ()):
+            saved = {**new, **self._saved_by, "number": order, "order": order}
+            if new["type"] == ERROR:
+                ledger.errors[new["name"]] = saved
+            else:
+                ledger.put(saved)
+        return {"orders": [order], "waits": [ledger.waits[new["name"]] for new in waits]}
 
     def _enqueue(self, children: list[Message]) -> Message:
         ids: list[str] = []

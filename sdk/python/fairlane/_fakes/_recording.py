@@ -16,6 +16,7 @@ from ._memory_checkpoints import Ledger, MemoryCheckpoints
 class Recorder:
     """Keeps what a handler writes and reports."""
 
+    grace = 0.01  # seconds of idleness before a suspension, which a test spends on every wait
     open_checkpoints: Callable[[], Checkpoints]
     _checkpoints: Checkpoints | None = None
 
@@ -82,6 +83,8 @@ class RecordingRun(Run):
     @property
     def output(self) -> bytes:
         """Everything that the handler wrote."""
+        if self._resume:
+            self._recorder.output += self._resume.transcript.release()
         return bytes(self._recorder.output)
 
     @property

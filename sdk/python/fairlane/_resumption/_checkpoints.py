@@ -10,11 +10,12 @@ import itertools
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
-from .._conversion._payloads import Payloads
+from .._conversion._payloads import CHECKPOINT_THRESHOLD, REFERENCE_BYTES, Payloads
 from .._errors import FairlaneError, InvalidArgument, SignalTimeout, body_error, permanent
-from .._network._core import Message, dump, from_bytes
+from .._network._core import Message, dump, from_bytes, logger
 from .._requests import MAX_BYTES, MAX_JOBS, oversized
 from .._results import LIST_PREREQUISITES, decode_page
 
@@ -27,11 +28,15 @@ STEP = "CHECKPOINT_TYPE_STEP"
 CURSOR = "CHECKPOINT_TYPE_CURSOR"
 CHILD = "CHECKPOINT_TYPE_CHILD"
 SIGNAL = "CHECKPOINT_TYPE_SIGNAL"
+ERROR = "CHECKPOINT_TYPE_ERROR"
+WAIT = "CHECKPOINT_TYPE_WAIT"
 
 MAX_NAME = 128  # bytes
 PAGE = 1000  # checkpoints or children in one response
+OVERHEAD = 64  # bytes that each checkpoint counts beside its name and value
+INLINE_BYTES = 128 << 10  # of a job's checkpoints, after which a store gets every value that is larger than its reference
 QUOTA_REASONS = ("QUOTA_EXCEEDED", "STATE_FULL")
-_PERMANENT_REASONS = ("CHECKPOINT_LIMIT", "TOO_LARGE", "INVALID_ARGUMENT")  # another attempt would be rejected again
+_PERMANENT_REASONS = ("CHECKPOINT_LIMIT", "TOO_LARGE", "INVALID_ARGUMENT", "PATH_CHANGED")  # another attempt would be rejected again
 
 
 def check_name(what: str, name: object) -> None:
@@ -54,13 +59,47 @@ class Enqueued(NamedTuple):
     """The number of the job's children that have not ended."""
 
 
-class Checkpoints(ABC):
-    """Thread-safe. The methods block. ``job`` is the job's ID, and ``count`` the number of checkpoints that its claim reported."""
+@dataclass(eq=False, slots=True)
+class Record:
+    """A step, an error or a wait without its value. See JobCheckpoint in resume.proto."""
 
-    def __init__(self, job: int, count: int, payloads: Payloads) -> None:
+    type: str
+    name: str
+    number: int = 0
+    order: int = 0
+    after: int = 0
+    idle_ms: int = 0
+    duration_ms: int = 0
+    parent: str = ""
+    has_output: bool = False
+    echoed: bool = False
+    retried: bool = False
+    timed_out: bool = False
+    listed: bool = False  # an earlier attempt recorded it
+    fresh: bool = False  # this attempt has saved or polled it
+    sent: bool = False  # this attempt has sent all fields of the wait
+    shown: bool = False  # this attempt has written its output
+
+
+def _record(saved: Message) -> Record:
+    number, order, after, idle, duration = (int(saved.get(name, 0)) for name in ("number", "order", "after", "idleMs", "durationMs"))
+    flags = (bool(saved.get(name)) for name in ("output", "echoed", "retried", "timedOut"))
+    record = Record(saved["type"], saved["name"], number, order, after, idle, duration, saved.get("parent", ""), *flags)
+    record.listed = True
+    return record
+
+
+class Checkpoints(ABC):
+    """Thread-safe. The methods block. ``job`` is the job's ID, ``count`` its number of checkpoints, and ``records`` of replay records."""
+
+    def __init__(self, job: int, count: int, records: int, payloads: Payloads) -> None:
         self._job = job
         self._payloads = payloads
-        self._loaded = not count
+        self._loaded = not count and not records
+        self._listing = {"limit": PAGE, "replay": True} if records else {"limit": PAGE}
+        self._replay = records > 0  # the cluster is known to have the fields for replays
+        self._bytes = 0  # of the known checkpoints
+        self._warned: set[str] = set()
         self._loading = threading.Lock()
         self._known: dict[tuple[str, str], Message] = {}  # by type and name, with values as they are stored
         self._lock = threading.Lock()
@@ -74,34 +113,72 @@ class Checkpoints(ABC):
     def _confirm(self) -> None:
         """Raise unless the claim is known to be live."""
 
-    def _find(self, type: str, name: str) -> Message | None:
+    def release(self) -> None:
+        """Stop the handler, so that the job is released. Only a worker that is shutting down does so."""
+        raise NotImplementedError
+
+    def warn(self, message: str) -> None:
+        """Log a warning about the job, once."""
+        if message not in self._warned:
+            self._warned.add(message)
+            logger.warning("job %d: %s", self._job, message)
+
+    def _load(self) -> dict[tuple[str, str], Message]:
         with self._loading:
             after = ""
             while not self._loaded:
-                after = self._list({"limit": PAGE, "after": after})
+                after = self._list({**self._listing, "after": after})
                 self._loaded = not after
-        return self._known.get((type, name))
+        return self._known
+
+    def _find(self, type: str, name: str) -> Message | None:
+        return self._load().get((type, name))
 
     def _list(self, selection: Message) -> str:
         page = self._send(LIST, {"id": str(self._job), "values": True, **selection})
         for one in page.get("checkpoints", ()):
-            self._known.setdefault((one["type"], one["name"]), one)  # this attempt's own saves are at least as new
+            self._keep(one)
         return page.get("nextAfter", "")
 
-    def _value(self, what: str, saved: Message) -> bytes:
-        return self._payloads.decode_result(base64.b64decode(saved.get("value", "")), f"{what} {saved['name']!r}")
+    def _keep(self, new: Message) -> None:
+        """Keep the version with the highest sequence, as the cluster does. This attempt's saves are at least as new as a listing."""
+        with self._lock:
+            old = self._known.get((new["type"], new["name"]))
+            if not old or old.get("sequence", 0) < new.get("sequence", 0):
+                self._known[new["type"], new["name"]] = new
+                self._bytes += _size(new) - (_size(old) if old else 0)
 
-    def begin_step(self, name: str) -> bytes | None:
-        """Return a step's saved value, or None if its function may run now."""
-        if saved := self._find(STEP, name):
-            return self._value("step", saved)
+    def _value(self, saved: Message, field: str = "value") -> bytes:
+        return self._payloads.decode_result(base64.b64decode(saved.get(field, "")), _label(saved["type"], saved["name"]))
+
+    def _sealed(self, value: bytes, what: str) -> str:
+        threshold = CHECKPOINT_THRESHOLD if self._bytes < INLINE_BYTES else REFERENCE_BYTES
+        return from_bytes(self._payloads.encode_checkpoint(value, what, threshold))
+
+    def records(self) -> list[Record]:
+        """List the job's steps, errors and waits."""
+        return [_record(one) for (type, _), one in self._load().copy().items() if type in (STEP, ERROR, WAIT)]
+
+    def read(self, type: str, name: str) -> tuple[bytes, bytes]:
+        """Return the value and the output of a saved step or error."""
+        saved = self._known[type, name]
+        return self._value(saved), self._value(saved, "output")
+
+    def begin_step(self) -> bool:
+        """Confirm the claim before a step's function, and report whether the worker is shutting down."""
         self._confirm()
-        return None
+        return False
 
-    def cursor(self, name: str) -> bytes | None:
-        """Return a cursor's value, or None if it has never been saved."""
+    def can_replay(self) -> bool:
+        """Report whether the cluster records errors and waits."""
+        if not self._replay:
+            self._confirm()
+        return self._replay
+
+    def cursor(self, name: str) -> tuple[bytes | None, int]:
+        """Return a cursor's value, or None if it has never been saved, and its order if an earlier attempt saved it."""
         saved = self._find(CURSOR, name)
-        return self._value("cursor", saved) if saved else None
+        return (self._value(saved), int(saved.get("order", 0))) if saved else (None, 0)
 
     def signal(self, name: str) -> bytes | None:
         """Return a signal's value, or None if it has not arrived. Raises SignalTimeout."""
@@ -110,21 +187,49 @@ class Checkpoints(ABC):
         saved = self._known.get((SIGNAL, name))
         if saved and saved.get("timedOut"):
             raise SignalTimeout(name)
-        return self._value("signal", saved) if saved else None
+        return self._value(saved) if saved else None
 
-    def save(self, type: str, name: str, value: bytes, duration_ms: int = 0) -> None:
-        """Store a step or a cursor, and return after the commit."""
+    def exchange(self, fields: Message) -> Message:
+        """Send a SaveCheckpoints request, and return the response."""
+        sequence = next(self._sequence)
         try:
-            stored = self._payloads.encode_checkpoint(value, f"{'step' if type == STEP else 'cursor'} {name!r}")
-            new = {"type": type, "name": name, "value": from_bytes(stored), "durationMs": str(duration_ms)}
-            sequence = next(self._sequence)
-            self._send(SAVE, {"sequence": str(sequence), "checkpoints": [new]})
+            response = self._send(SAVE, {"sequence": str(sequence), **fields, **({"replay": True} if self._replay else {})})
         except FairlaneError as error:
             _classify(error)
             raise
-        with self._lock:  # among concurrent saves, the cluster also keeps the highest sequence
-            if self._known.get((type, name), {}).get("sequence", 0) < sequence:
-                self._known[type, name] = {**new, "sequence": sequence}
+        for new in fields.get("checkpoints", ()):
+            self._keep({**new, "sequence": sequence})
+        if response.get("warning"):
+            self.warn(response["warning"])
+        return response
+
+    def save(
+        self,
+        type: str,
+        name: str,
+        value: bytes,
+        duration_ms: int = 0,
+        position: Message | None = None,
+        output: bytes = b"",
+        waits: Sequence[Message] = (),
+    ) -> Message:
+        """Store a step, an error or a cursor, and poll ``waits``. An older cluster gets no error, position or output."""
+        if type == ERROR and not self._replay:
+            return {}
+        what = _label(type, name)
+        try:
+            new = {"type": type, "name": name, "value": self._sealed(value, what), "durationMs": str(duration_ms)}
+        except FairlaneError as error:
+            _classify(error)
+            raise
+        if self._replay and position:
+            new.update(position)
+        if self._replay and output:
+            try:
+                new["output"] = self._sealed(output, f"output of the {what}")
+            except FairlaneError as error:
+                self.warn(f"the {what} is saved without its output, so a replay will omit that: {error}")
+        return self.exchange({"checkpoints": [new], **({"waits": waits} if waits else {})})
 
     def existing_children(self, kinds: Mapping[str, str]) -> dict[str, int]:
         """Given names and kinds of children, return the first IDs of those that need no request."""
@@ -163,6 +268,14 @@ class Checkpoints(ABC):
         """Read the first page of the current jobs of up to 1,000 children, by ascending first ID."""
         request = {"id": str(self._job), "children": True, "childIds": [str(id) for id in ids], "results": results, "limit": PAGE}
         return decode_page(self._payloads, self._send(LIST_PREREQUISITES, request))
+
+
+def _label(type: str, name: str) -> str:
+    return f"{type.rpartition('_')[2].lower()} {name!r}"
+
+
+def _size(checkpoint: Message) -> int:
+    return OVERHEAD + len(checkpoint["name"]) + (len(checkpoint.get("value", "")) + len(checkpoint.get("output", ""))) * 3 // 4
 
 
 def _classify(error: FairlaneError) -> FairlaneError:

@@ -11,7 +11,7 @@ from .._control import explaining_old_nodes
 from .._errors import FairlaneError
 from .._network._core import Call, Message
 from .._network._http import clock, run
-from .._run import Cancelled, ClaimLost
+from .._run import Cancelled, ClaimLost, Draining
 from .._workers._lease import Claim, State
 from ._checkpoints import ENQUEUE, LIST, QUOTA_REASONS, SAVE, Checkpoints
 
@@ -28,7 +28,8 @@ class ClaimCheckpoints(Checkpoints):
     """Resends each request through outages. A save continues after the handler is told to stop, because its work is already paid."""
 
     def __init__(self, session: Session, claim: Claim) -> None:
-        super().__init__(claim.id, int(claim.message.get("checkpoints", 0)), session.core.config.payloads)
+        count, records = (int(claim.message.get(name, 0)) for name in ("checkpoints", "replayRecords"))
+        super().__init__(claim.id, count, records, session.core.config.payloads)
         self._session = session
         self._claim = claim
         self._confirmed = -math.inf  # when the latest successful save was sent
@@ -43,6 +44,14 @@ class ClaimCheckpoints(Checkpoints):
                 self._send(SAVE, {"sequence": str(next(self._sequence)), "startsStep": True})
         if why := self._claim.why:
             raise why
+
+    def begin_step(self) -> bool:
+        self._confirm()
+        return self._session.draining
+
+    def release(self) -> None:
+        self._session.claims.stop(self._claim, Draining)
+        raise self._claim.why or Draining
 
     def report_cost(self) -> None:
         """Try to store the attempt's cost, which a release cannot carry."""
@@ -85,13 +94,15 @@ class ClaimCheckpoints(Checkpoints):
 
         def build(_: bool) -> Message:
             nonlocal sent
-            if claim.why and (claim.state is State.LOST or "checkpoints" not in message):
+            if claim.why and (claim.state is State.LOST or not message.keys() & {"checkpoints", "echoed"}):
                 raise claim.why
             sent = clock()
             return {**message, **self._credentials(method)}
 
         response = run(session.core.call(method, build, call=Call(harmless=True), scope=session.scope))
         if method == SAVE:
+            self._replay |= response.get("replay", False)
+            claim.renewed |= response.get("renewed", False)
             self._confirmed = max(self._confirmed, sent)
             session.claims.renew(claim, sent)
             if response.get("cancelled"):

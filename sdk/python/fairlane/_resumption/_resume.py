@@ -5,18 +5,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import copy
 import math
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from .._errors import InvalidArgument, Suspended, permanent
+from .._conversion._classes import Classes
+from .._errors import FairlaneError, InvalidArgument, Suspended, permanent
+from .._groups import linked
 from .._network._http import clock
-from ._checkpoints import Checkpoints, check_name
+from ._checkpoints import PAGE, STEP, Checkpoints, Record, check_name
+from ._enclosing import enclosing_step
+from ._journal import Journal
+from ._operation import AsyncOperation, Operation, running_loop, until_done
+from ._sequencer import Sequencer
+from ._step_errors import DELIVERED
+from ._suspension import Suspending
+from ._transcript import Transcript
 
 if TYPE_CHECKING:
     from .._messages import JobInfo
@@ -27,82 +37,190 @@ T = TypeVar("T")
 PATIENCE = 60.0  # seconds for which the steps that are still running can delay the report of a failure
 POLL = 0.01  # seconds
 THREADS = 16  # concurrent requests of one async handler
-
-# The steps whose functions enclose the caller. A fake cluster runs a child in its parent's context, so some can be another attempt's.
-_enclosing: contextvars.ContextVar[tuple[object, ...]] = contextvars.ContextVar("fairlane steps", default=())
+GRACE = 0.05  # seconds of idleness before a handler without concurrent branches is suspended
 
 
 class Resume:
-    """Created on an attempt's first use of checkpoints. Thread-safe."""
+    """Created on an attempt's first use of checkpoints. ``preamble`` is the output so far. Thread-safe."""
 
-    def __init__(self, sink: Sink, pid: int) -> None:
-        self.suspension: tuple[str, timedelta | None] | None = None  # the arguments of Suspended
+    def __init__(self, sink: Sink, pid: int, preamble: bytes) -> None:
+        self.sequencer = Sequencer()
+        self.journal = Journal(sink, pid, self.sequencer)
+        self.transcript = Transcript(preamble)
+        self.classes = Classes()
+        self.grace: float = getattr(sink, "grace", GRACE)
+        self.suspension: Suspending | None = None
+        self.failure: FairlaneError | None = None  # it ends the attempt even if the handler catches it
+        self.released = False  # a shutdown has kept a step from starting
+        self.signals: set[str] = set()  # that the handler has received
         self.unawaited: dict[int, str] = {}  # names of children, by first ID
         self.finished: dict[int, dict[str, Any]] = {}  # children with their results, by first ID
         self.added_children = False
         self._sink = sink
-        self._pid = pid or os.getpid()
-        self._lock = threading.Lock()
-        self._names: set[tuple[str, str]] = set()  # of steps and children that are in progress or complete
-        self._running: dict[object, asyncio.AbstractEventLoop | None] = {}  # operations, with the loops that they need
-        self._interrupted: set[object] = set()  # the steps whose functions have received the suspension
+        self._lock = self.sequencer.lock
+        self._catching_up = threading.Lock()
+        self._names: set[tuple[str, str]] = set()  # of steps, sleeps and children that are in progress or complete
         self._closed = False
+        self._ended = False  # the outcome is being reported
         self._give_up = math.inf
         self._executor: ThreadPoolExecutor | None = None
 
     @property
     def checkpoints(self) -> Checkpoints:
         """The job's checkpoints."""
-        if os.getpid() != self._pid:
-            raise RuntimeError("a forked process cannot use the job's checkpoints; use them in the handler's own process")
-        return self._sink.checkpoints()
+        return self.journal.checkpoints
+
+    # ---- operations
+
+    def new_operation(self, type: str, name: str, aio: bool) -> Operation:
+        """Create an operation for the calling task or, without ``aio``, thread."""
+        return AsyncOperation(type, name, self.offload) if aio else Operation(type, name)
 
     @contextlib.contextmanager
-    def operation(
-        self, what: str = "", names: Collection[str] = (), loop: asyncio.AbstractEventLoop | None = None
-    ) -> Generator[None, None, None]:
-        """Wrap a step, an enqueue or a wait, which the end of the attempt waits for. Unless it raises, it uses up ``names``."""
+    def operation(self, what: str = "", names: Collection[str] = (), operation: Operation | None = None) -> Generator[None, None, None]:
+        """Wrap a step, an enqueue or a wait. Unless it raises, it uses up ``names``."""
+        operation, used = operation or Operation(), set[tuple[str, str]]()
+        try:
+            if self.suspension:
+                self.suspension.continued(sys.exc_info()[1])
+            self.check()
+            for name in names:
+                check_name(what, name)
+            keys = {(what, name) for name in names}
+            with self._lock:
+                if self._closed:
+                    raise RuntimeError("the attempt cannot start a step, an enqueue or a wait, because its handler has returned")
+                if taken := keys & self._names:
+                    raise used_twice(*min(taken))
+                self._names |= keys
+                used = keys
+            with self.tracking(operation):
+                self.show(self.transcript.release(step=operation.type == STEP))
+                yield
+        except BaseException as error:
+            with self._lock:
+                self._names -= used
+            if isinstance(operation.caller, asyncio.Task) and not isinstance(error, (Exception, asyncio.CancelledError)):
+                operation.caller.add_done_callback(_retrieve)
+            raise
+
+    @contextlib.contextmanager
+    def tracking(self, operation: Operation) -> Generator[None, None, None]:
+        """Wrap work that a suspension and the end of the attempt wait for."""
+        with self._lock:
+            self.sequencer.enter(operation)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self.sequencer.leave(operation)
+
+    def prepare(self, operation: Operation) -> None:
+        """Find the record of a step or a wait, and bring the output up to that point. This blocks."""
+        self.journal.load()
+        self.report_echoes()
+        record = operation.record
+        self._catch_up((record.order or record.after) if record and record.listed else math.inf)
+
+    def read(self, record: Record) -> tuple[bytes, bytes]:
+        """Return a record's value and output. This blocks."""
+        try:
+            return self.checkpoints.read(record.type, record.name)
+        except FairlaneError as error:
+            self.fail(error)  # the handler would mistake an outage of the store for the step's error, and take another path
+            raise
+
+    def mark_error(self, error: Exception, step: Operation) -> None:
+        """Note that a step raises an exception. The note is on the exception, because a table would keep its frames alive."""
+        if step.record and step.record.number:
+            vars(error)[DELIVERED] = self.sequencer.id, [*self._numbers(error), step.record.number]
+
+    def _numbers(self, error: BaseException) -> list[int]:
+        attempt, numbers = vars(error).get(DELIVERED, (0, []))
+        return numbers if attempt == self.sequencer.id else []
+
+    # ---- interruptions
+
+    def check(self) -> None:
+        """Raise if the attempt cannot continue."""
+        self.check_failure()
         if self.suspension:
             self.suspend()
         if why := self._sink.why(0):
             raise why
-        for name in names:
-            check_name(what, name)
-        token, keys = object(), {(what, name) for name in names}
+
+    def check_failure(self) -> None:
+        """Raise the error that was passed to ``fail``, if any."""
+        if self.failure:
+            self.fail(self.failure)
+            raise copy.copy(self.failure)
+
+    def saves_errors(self) -> bool:
+        """Report whether an exception can be a step's own, rather than a consequence of the attempt's end."""
+        return not self._ended and self._sink.why(0) is None
+
+    def is_live(self) -> bool:
+        """Report whether the handler is running and has not been interrupted."""
+        return not (self._closed or self.suspension or self.failure or self._sink.why(0))
+
+    def fail(self, error: FairlaneError) -> None:
+        """Make an error the outcome of the attempt, and start no further operation."""
+        self.failure = self.failure or copy.copy(error)
+        for step in self._enclosing():
+            step.tainted = True
+
+    def suspend(self, suspension: Suspending | None = None) -> NoReturn:
+        """Record a suspension, by default for the job's children, unless there already is one. Then unwind the handler."""
         with self._lock:
-            if self._closed:
-                raise RuntimeError("the attempt cannot start a step, an enqueue or a wait, because its handler has returned")
-            if taken := keys & self._names:
-                raise used_twice(*min(taken))
-            self._names |= keys
-            self._running[token] = loop
-        try:
-            yield
-        except BaseException:
+            if not self.suspension:
+                self.suspension = suspension or Suspending()
+                self._drop_waits()
+        self.interrupt_steps()
+        raise self.suspension.error()
+
+    def interrupt_steps(self) -> None:
+        """Keep the steps that enclose the caller from being saved."""
+        for step in self._enclosing():
+            step.interrupted = True
+
+    def _enclosing(self) -> list[Operation]:
+        step = enclosing_step(self.sequencer.id)
+        return [step, *step.ancestors()] if step else []
+
+    def _drop_waits(self) -> None:
+        with self._lock:
+            for step in self.sequencer.waiting_steps():
+                step.interrupted = True
+            for operation in self.sequencer.active:
+                operation.cancelled |= operation.type != STEP
+                operation.wake()
+
+    # ---- output
+
+    def filter_output(self, data: bytes) -> bytes:
+        """Record a write of the handler, and return what to append to the job's output."""
+        if self._ended or os.getpid() != self.journal.pid:
+            return data
+        return self.transcript.write(data, enclosing_step(self.sequencer.id))
+
+    def show(self, data: bytes) -> None:
+        """Append to the job's output."""
+        if data:
+            self._sink.write(data, running_loop() is None)
+
+    def report_echoes(self) -> None:
+        """Tell the cluster which steps' output the handler has written again. This blocks."""
+        names = self.transcript.take_echoed()
+        for start in range(0, len(names), PAGE):
+            self.checkpoints.exchange({"echoed": names[start : start + PAGE]})
+
+    def _catch_up(self, order: float) -> None:
+        """Write the output of the steps up to this order that a cursor has skipped."""
+        with self._catching_up:
             with self._lock:
-                self._names -= keys
-            raise
-        finally:
-            del self._running[token]
-
-    def suspend(self, signal: str = "", timeout: timedelta | None = None) -> NoReturn:
-        """Record a suspension, unless there already is one, and unwind the handler."""
-        with self._lock:
-            self.suspension = self.suspension or (signal, timeout)
-            self._interrupted.update(_enclosing.get())
-        raise Suspended(*self.suspension)
-
-    @contextlib.contextmanager
-    def step_function(self) -> Generator[None, None, None]:
-        """Wrap the call of a step's function. If that catches a suspension, its value is not the step's, and must not be saved."""
-        step = object()
-        token = _enclosing.set((*_enclosing.get(), step))
-        try:
-            yield
-        finally:
-            _enclosing.reset(token)
-        if step in self._interrupted:
-            self.suspend()
+                skipped = self.sequencer.history.take_skipped_output(order)
+            for record in skipped:
+                self.show(self.transcript.replay(record, self.read(record)[1]))
 
     # ---- async handlers
 
@@ -132,11 +250,17 @@ class Resume:
                 await asyncio.sleep(POLL)
 
     def _pauses(self, raised: bool) -> Iterator[None]:
-        if not (raised or self.suspension or self.unawaited) or os.getpid() != self._pid:
+        if os.getpid() != self.journal.pid:
             return
         with self._lock:
+            if self.suspension:
+                self.suspension.continued(sys.exc_info()[1] if raised else None, ended=True)
+                self.suspension.idle_since = None
+            self._drop_waits()
+            if not (raised or self.suspension or self.unawaited):
+                return
             self._closed = True
-        while any(loop is None or loop.is_running() for loop in self._running.copy().values()):
+        while not all(one.is_stranded() for one in self.sequencer.active.copy()):
             why = self._sink.why(0)
             if why or not self.suspension:
                 self._give_up = min(self._give_up, clock() + PATIENCE)
@@ -146,8 +270,10 @@ class Resume:
 
     def overruling(self, job: JobInfo, error: BaseException | None) -> BaseException | None:
         """Return the outcome that replaces the handler's return value or ``error``, if there is one."""
+        if self.failure:
+            return None if isinstance(error, FairlaneError) and error.args == self.failure.args else copy.copy(self.failure)
         if self.suspension:
-            return None if isinstance(error, Suspended) else Suspended(*self.suspension)
+            return None if isinstance(error, Suspended) else self.suspension.error()
         if error is None and (names := list(self.unawaited.values())):
             others = f" and {len(names) - 1} more" if len(names) > 1 else ""
             return permanent(
@@ -158,10 +284,23 @@ class Resume:
             )
         return None
 
+    def finish(self, error: BaseException | None) -> None:
+        """Send what must precede the report of the attempt's outcome. This blocks."""
+        if os.getpid() != self.journal.pid:
+            return
+        if error is not None and not isinstance(error, Suspended) and self.sequencer.history.has_errors and not self._sink.why(0):
+            raised = {number for one in linked(error, self._numbers) for number in self._numbers(one)}
+            self.checkpoints.exchange({"forget": {"raised": [str(number) for number in sorted(raised)]}})
+        self.show(self.transcript.release())
+        if error is None:
+            self._catch_up(math.inf)
+        else:
+            self.report_echoes()
+
     def close(self) -> None:
         """Start no further operation."""
         with self._lock:
-            self._closed = True
+            self._closed = self._ended = True
             executor, self._executor = self._executor, None
         if executor:
             executor.shutdown(wait=False)
@@ -176,18 +315,7 @@ def used_twice(what: str, name: str) -> InvalidArgument:
     )
 
 
-async def until_done(future: asyncio.Future[T], may_cancel: Callable[[], bool]) -> T:
-    """Await a future. If the caller is cancelled, cancel the future only if that is allowed, and still wait for its end."""
-    cancelled = False
-    while not future.done():
-        try:
-            await asyncio.wait([future])
-        except asyncio.CancelledError:
-            cancelled = True
-            if may_cancel():
-                future.cancel()
-    if cancelled:
-        if not future.cancelled():
-            future.exception()  # or asyncio logs that it was never retrieved
-        raise asyncio.CancelledError
-    return future.result()
+def _retrieve(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging a suspension or a stop that has ended a task which the handler does not await."""
+    if not task.cancelled():
+        task.exception()

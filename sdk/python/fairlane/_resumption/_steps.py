@@ -1,159 +1,235 @@
-"""Steps, cursors and signals: converts a handler's values to and from checkpoints."""
+"""A step: replays its recorded outcome, or calls its function and saves the outcome."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
+import json
 import warnings
-from collections import abc
 from collections.abc import Callable, Mapping, Sequence
-from datetime import timedelta
 from typing import Any
 
-from .._conversion._annotations import form
-from .._conversion._hints import function_of, resolve
-from .._conversion._values import Chosen, ValueChangedWarning, caller_level, read_result, write_result
-from .._errors import InvalidArgument, permanent
-from .._network._http import clock
-from .._options import duration
-from .._options_gen import Duration
-from ._checkpoints import CURSOR, STEP, check_name
-from ._resume import Resume, until_done
+from .._conversion._values import ValueChangedWarning, caller_level
+from .._errors import FairlaneError, InvalidArgument, permanent
+from .._network._http import clock, run
+from . import _step_errors, _step_values
+from ._checkpoints import ERROR, STEP
+from ._enclosing import inside
+from ._operation import Operation, until_done
+from ._resume import POLL, Resume
+from ._transcript import MAX_OUTPUT
 
-MAX_TIMEOUT = timedelta(days=30)
-_JSON_TYPES = (type(None), bool, int, float, str, list, dict)
-
-
-def encode(what: str, name: str, value: Any, annotation: Any) -> Chosen:
-    """Encode a value as a result is encoded."""
-    try:
-        return write_result(value, annotation)
-    except ValueError as error:
-        raise permanent(InvalidArgument(f"cannot encode the value of the {what} {name!r}: {getattr(error, 'message', error)}")) from None
-
-
-def _decode(what: str, name: str, data: bytes, annotation: Any) -> Any:
-    try:
-        return read_result(data, annotation)
-    except ValueError as error:
-        problem = (
-            f"the saved value of the {what} {name!r} does not have the expected type: {getattr(error, 'message', error)}. Correct the "
-            "type or use another name and then retry the job, or retry it with fresh=True"
-        )
-        raise permanent(InvalidArgument(problem)) from None
-
-
-def _return_type(function: Callable[..., Any], args: Sequence[Any]) -> Any:
-    """Return the annotation of the value that a step's function returns or, if that is an awaitable, resolves to."""
-    if function is asyncio.to_thread and args:
-        function = args[0]
-    function = function_of(function)
-    if isinstance(function, type):
-        return function
-    try:
-        annotation = resolve(function, ["return"])[0].get("return", Any)
-    except (NameError, TypeError, AttributeError):  # a local class, or a callable that is not written in Python
-        return Any
-    _, origin, arguments = form(annotation)
-    if origin in (abc.Awaitable, abc.Coroutine, asyncio.Future, asyncio.Task):
-        return arguments[-1] if arguments else Any
-    return annotation
+CANCEL_MARGIN = 1.0  # seconds by which the handler can be late in cancelling a step again
 
 
 class Step:
-    """One call of ``run.step``."""
+    """One call of ``run.step``. ``annotation`` replaces the function's return annotation unless it is None."""
 
-    def __init__(self, resume: Resume, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    _operation: Operation
+
+    def __init__(
+        self,
+        resume: Resume,
+        name: str,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        annotation: Any = None,
+    ) -> None:
         if not callable(function):
             if inspect.iscoroutine(function):
                 function.close()
             problem = f"the step {name!r} was given a {type(function).__name__}; pass a function and its arguments: step(name, draw, text)"
             raise permanent(InvalidArgument(problem))
         self._resume = resume
+        self._sequencer = resume.sequencer
         self._name = name
         self._function = function
         self._call = lambda: function(*args, **kwargs)
-        self._type = _return_type(function, args)
+        self._type = _step_values.return_type(function, args) if annotation is None else annotation
+        self._data = b""
+        self._output = b""  # of a recorded outcome
+        self._error: Exception | None = None
         self._change = ""
+        self._cancel_by = 0.0  # if the recorded outcome is a cancellation
+        self._draining = False
+        self._settled = False  # the outcome only waits for its turn
 
     def run(self) -> Any:
-        """Return the saved value, or call the function and save its value."""
-        with self._resume.operation("step", [self._name]):
-            data = self._resume.checkpoints.begin_step(self._name)
-            if data is None:
-                began = clock()
-                with self._resume.step_function():
-                    value = self._call()
-                if inspect.iscoroutine(value):
-                    value.close()
-                    raise permanent(InvalidArgument(f"the function of the step {self._name!r} is async; use await run.aio.step(...)"))
-                data = self._save(value, clock() - began)
-            return self._value(data)
+        """Return the step's value, or raise its error."""
+        self._operation = self._resume.new_operation(STEP, self._name, False)
+        with self._resume.operation("step", [self._name], self._operation):
+            run(self._settle())
+            return self._deliver()
 
     async def run_async(self) -> Any:
         """Like ``run``, and await what the function returns."""
-        resume = self._resume
-        with resume.operation("step", [self._name], asyncio.get_running_loop()):
-            data = await resume.offload(resume.checkpoints.begin_step, self._name)
-            if data is None:
-                data = await until_done(asyncio.ensure_future(self._call_and_save()), resume.may_cancel_steps)
-            return self._value(data)
+        self._operation = self._resume.new_operation(STEP, self._name, True)
+        with self._resume.operation("step", [self._name], self._operation):
+            try:
+                await self._settle()
+            except asyncio.CancelledError:
+                if not self._resume.is_live() or self._operation.interrupted:
+                    raise
+                with self._sequencer.lock:
+                    delayed = self._settled and self._sequencer.was_delayed(self._operation)
+                if not delayed:  # otherwise the replay itself has caused a timeout, which must not change the path
+                    await until_done(asyncio.ensure_future(self._record_cancellation()), lambda: False)
+                    raise
+            return self._deliver()
 
-    async def _call_and_save(self) -> bytes:
-        began = clock()
-        with self._resume.step_function():
-            value = self._call()
-            if inspect.isawaitable(value):
-                value = await value
-        return await self._resume.offload(self._save, value, clock() - began)
+    async def _settle(self) -> None:
+        """Obtain the outcome, and wait for its turn."""
+        operation, sequencer = self._operation, self._sequencer
+        await operation.call(self._begin)
+        while self._cancel_by:
+            await sequencer.until(operation, self._cancellation_delay)
+            await operation.call(self._begin_next_call)
+        if not operation.record:
+            if await sequencer.until(operation, sequencer.start_delay):
+                await operation.call(self._begin)  # the claim may have been lost meanwhile
+            if self._draining and not operation.parent:
+                await sequencer.until(operation, self._release_delay)
+                self._resume.released = True
+                await operation.call(self._resume.checkpoints.release)
+            if operation.loop:
+                await until_done(asyncio.ensure_future(self._call_and_save()), self._may_cancel)
+            else:
+                await self._call_and_save()
+        self._settled = True
+        await sequencer.until(operation, sequencer.turn_delay)
 
-    def _save(self, value: Any, seconds: float) -> bytes:
-        data, self._change = encode("step", self._name, value, self._type)
-        self._resume.checkpoints.save(STEP, self._name, data, int(seconds * 1000))
-        return data
+    def _begin(self) -> None:
+        """Read the recorded outcome, or confirm that the function may run."""
+        resume, operation = self._resume, self._operation
+        resume.prepare(operation)
+        record = operation.record
+        if not record:
+            self._draining = resume.checkpoints.begin_step()
+            return
+        self._data, self._output = resume.read(record)
+        if record.type != ERROR:
+            return
+        self._sequencer.history.replayed_error = True
+        saved = json.loads(self._data)
+        if "cancelledAfterMs" in saved:
+            self._cancel_by = clock() + saved["cancelledAfterMs"] / 1000 + CANCEL_MARGIN
+            with self._sequencer.lock:
+                self._sequencer.doom(operation, record)
+        else:
+            self._error = _step_errors.load(saved, resume.classes)
 
-    def _value(self, data: bytes) -> Any:
-        value = _decode("step", self._name, data, self._type)
+    def _release_delay(self, operation: Operation) -> float:
+        self._resume.check()
+        running = self._sequencer.started - self._sequencer.waiting_steps()
+        return POLL if not operation.blocks_loop and any(not step.is_stranded() for step in running) else 0
+
+    def _deliver(self) -> Any:
+        resume, operation = self._resume, self._operation
+        value = _step_values.load(self._data, self._type, resume.classes) if self._error is None else None
+        self._replay_output()
+        with self._sequencer.lock:
+            self._sequencer.deliver(operation)
+        if self._error is not None:
+            resume.mark_error(self._error, operation)
+            try:
+                raise self._error
+            finally:
+                self._error = None  # its traceback refers to this object
         if self._change:  # only after the save, because a filter can turn a warning into an exception
             function = getattr(self._function, "__qualname__", type(self._function).__name__)
             warnings.warn(f"the step function {function}: {self._change}", ValueChangedWarning, stacklevel=caller_level())
         return value
 
+    def _replay_output(self) -> None:
+        if record := self._operation.record:
+            self._resume.show(self._resume.transcript.replay(record, self._output, self._operation.ancestors()))
 
-def encode_cursor(name: str, value: Any) -> bytes:
-    """Validate and encode the arguments of ``run.save``."""
-    check_name("cursor", name)
-    return encode("cursor", name, value, type(value)).encoded
+    # ---- the function
 
-
-def save(resume: Resume, name: str, data: bytes) -> None:
-    """Store a cursor."""
-    resume.checkpoints.save(CURSOR, name, data)
-
-
-def load(resume: Resume, name: str, default: Any, annotation: Any) -> Any:
-    """Read a cursor. Without an annotation, a default that JSON has no type for supplies it."""
-    check_name("cursor", name)
-    data = resume.checkpoints.cursor(name)
-    if data is None:
-        return default
-    if annotation is None:
-        annotation = Any if type(default) in _JSON_TYPES else type(default)
-    return _decode("cursor", name, data, annotation)
-
-
-def wait_for_signal(resume: Resume, name: str, timeout: Duration, annotation: Any) -> Any:
-    """Return a signal's value, or suspend the job."""
-    with resume.operation():
-        check_name("signal", name)
+    async def _call_and_save(self) -> None:
+        resume, operation = self._resume, self._operation
+        resume.check_failure()
+        resume.show(resume.transcript.release(function=True))
+        with self._sequencer.lock:
+            self._sequencer.start(operation)
+        began, value = clock(), None
         try:
-            limit = duration(timeout, "timeout")
-        except InvalidArgument as error:
-            permanent(error)
+            with inside(operation):
+                value = self._call()
+                if operation.loop and inspect.isawaitable(value):
+                    value = await value
+            if not operation.loop and inspect.iscoroutine(value):
+                value.close()
+                raise permanent(InvalidArgument(f"the function of the step {self._name!r} is async; use await run.aio.step(...)"))
+        except Exception as error:
+            self._error = error
+        finally:
+            operation.running = False
+        if operation.interrupted:  # the function has caught a suspension, so this outcome is not the step's
+            raise resume.suspension.error() if resume.suspension else asyncio.CancelledError
+        await operation.call(self._save, value, clock() - began)
+
+    def _save(self, value: Any, seconds: float) -> None:
+        resume, operation = self._resume, self._operation
+        if operation.tainted:
+            resume.check_failure()
+        if self._error is None:
+            try:
+                self._data, self._change = _step_values.dump(self._name, value, self._type, resume.classes)
+            except InvalidArgument as error:
+                self._error = error
+        if self._error is None:
+            output = self._written()
+            resume.transcript.saved(resume.journal.save(operation, STEP, self._data, output, seconds), output)
+        elif not operation.cancelled and resume.saves_errors():
+            self._save_error(_step_errors.dump(self._error, resume.classes), seconds)
+
+    def _save_error(self, data: bytes, seconds: float) -> None:
+        try:
+            self._resume.journal.save(self._operation, ERROR, data, self._written(), seconds)
+        except FairlaneError as error:
+            self._resume.fail(error)  # a replay could not follow the handler from here
             raise
-        if not timedelta(0) < limit <= MAX_TIMEOUT:
-            raise permanent(InvalidArgument(f"the timeout of the signal {name!r} is {limit}; it must be positive and at most 30 days"))
-        data = resume.checkpoints.signal(name)
-        if data is None:
-            resume.suspend(name, max(limit, timedelta(milliseconds=1)))
-        return _decode("signal", name, data, Any if annotation is None else annotation)
+
+    def _written(self) -> bytes:
+        if len(self._operation.output) <= MAX_OUTPUT:
+            return bytes(self._operation.output)
+        self._resume.checkpoints.warn(f"the step {self._name!r} wrote more than {MAX_OUTPUT >> 20} MiB, so a replay will omit its output")
+        return b""
+
+    # ---- cancellation by the handler, as after a timeout or a lost race
+
+    def _may_cancel(self) -> bool:
+        self._operation.cancelled = self._resume.may_cancel_steps()
+        return self._operation.cancelled
+
+    async def _record_cancellation(self) -> None:
+        operation, sequencer = self._operation, self._sequencer
+        record = operation.record
+        if record and record.listed:
+            if not self._cancel_by:
+                return
+            self._replay_output()
+            with sequencer.lock:
+                sequencer.queue(operation, record)
+        else:
+            # The timeout may also cover earlier steps, which take no time in a replay. It cannot be older than the attempt.
+            saved = {"message": "the handler cancelled the step", "cancelledAfterMs": int((clock() - sequencer.began) * 1000)}
+            await operation.call(self._save_error, json.dumps(saved).encode(), clock() - operation.called)
+        await sequencer.until(operation, sequencer.turn_delay)
+        with sequencer.lock:
+            sequencer.deliver(operation)
+
+    def _cancellation_delay(self, operation: Operation) -> float:
+        self._resume.check()
+        if not self._resume.is_live():
+            raise asyncio.CancelledError
+        return self._cancel_by - clock() if operation.loop else 0
+
+    def _begin_next_call(self) -> None:
+        self._resume.checkpoints.warn(f"the handler cancelled the step {self._name!r} in an earlier attempt but not in this one")
+        self._cancel_by, self._output = 0.0, b""
+        with self._sequencer.lock:
+            self._sequencer.count_call(self._operation)
+        self._begin()

@@ -390,7 +390,9 @@ def portable(error: BaseException) -> BaseException:
             plain._child = error._child
             return plain
         if isinstance(error, Suspended):
-            return Suspended(error.signal, error.timeout)
+            suspended = Suspended(error.signal, error.timeout)
+            suspended._sleep, suspended._report = error._sleep, error._report
+            return suspended
         if isinstance(error, RateLimited):
             return RateLimited(error.limit, error.delay)
         if isinstance(error, Snooze):

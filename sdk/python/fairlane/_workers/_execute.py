@@ -7,17 +7,18 @@ import builtins
 import functools
 import inspect
 import os
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
 from .._abandoned import end_attempt
 from .._errors import ChildFailed, FairlaneError, Suspended
 from .._failure import failure
+from .._groups import causes, is_permanent, leaves, members
 from .._middleware import Middleware
 from .._network._core import logger
 from .._once import Warn
-from .._run import Discard, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
+from .._run import Discard, Draining, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run, decisive
 from .._task import Task
 
 Outcome = tuple[bytes, BaseException | None]
@@ -77,8 +78,16 @@ async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: R
 def _ended(task: Task[Any, Any], run: Run, result: bytes, error: BaseException | None) -> Outcome:
     if resume := run._resume:
         resume.close()
-        if resume.suspension:  # also if middleware has replaced or suppressed it
-            error = Suspended(*resume.suspension)
+        if resume.failure:  # also if middleware has replaced or suppressed it
+            error = resume.overruling(run.job, error) or error
+        elif resume.suspension:
+            error = resume.suspension.error()
+        elif resume.released and error is None:  # the result lacks a step
+            error = Draining()
+        try:
+            resume.finish(error)
+        except (FairlaneError, Stopped) as failed:
+            error = failed if error is None else error
     end_attempt(run, error)
     return (result, None) if error is None else (b"", _reported(task, error))
 
@@ -175,6 +184,7 @@ def _encoded(task: Task[Any, Any], result: Any) -> bytes:
 def _reported(task: Task[Any, Any], error: BaseException) -> BaseException:
     if isinstance(error, (TypeError, Discard)) and (hint := task._signature.run_hint) and "Run" in str(error):
         logger.warning("%s: %s", task.kind, hint)
+    error = decisive(error, functools.partial(_is_retried, task))
     reported = failure(error)
     if not _is_retried(task, error):
         reported = Discard(str(reported))
@@ -186,32 +196,24 @@ def _reported(task: Task[Any, Any], error: BaseException) -> BaseException:
     return reported
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an exception and those that it was raised ``from``."""
-    seen: set[int] = set()
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        yield error
-        error = error.__cause__
-
-
 def _failed_child(error: BaseException | None) -> int:
     """Return the ID of the child that caused an exception, or 0."""
-    for cause in _causes(error):
+    for cause in causes(error):
         if isinstance(cause, ChildFailed):
             return cause.job
-    members: Sequence[BaseException] = getattr(error, "exceptions", ()) if isinstance(error, _GROUP) else ()
-    return next(filter(None, map(_failed_child, members)), 0)
+    return next(filter(None, map(_failed_child, members(error))), 0)
 
 
 def _is_retried(task: Task[Any, Any], error: Any) -> bool:
-    """Apply ``discard_on`` and ``retry_on``. An exception group is retried if any of its members would be."""
+    """Apply ``discard_on`` and ``retry_on``. An exception group is retried if any member would be, and none is permanent."""
     if isinstance(error, _DECIDED):
         return True
-    if isinstance(error, task.discard_on) or any(isinstance(cause, FairlaneError) and cause._permanent for cause in _causes(error)):
+    if isinstance(error, task.discard_on) or is_permanent(error):
+        return False
+    if any(map(is_permanent, leaves(error))) or all(isinstance(one, task.discard_on) for one in leaves(error)):
         return False
     if task.retry_on is not None and isinstance(error, task.retry_on):
         return True
-    if isinstance(error, _GROUP):
-        return any(_is_retried(task, member) for member in error.exceptions)
+    if group := members(error):
+        return any(_is_retried(task, member) for member in group)
     return task.retry_on is None

@@ -270,7 +270,12 @@ class Lane:
         rejection = too_large(size) if size > MAX_PAYLOAD else None
         rest = claim.output.rest(min(max(FINISH - size, 0), UNACKNOWLEDGED))
         cost = {} if claim.cost is None else {"cost": str(claim.cost)}
+        lost = claim.output.rejection
         while True:
+            if lost and "success" in report and not rejection:
+                report.clear()  # the caller logs what was reported
+                report.update(outcome(b"", lost))
+                log_error(claim, lost)
             message = {"fence": str(claim.fence), **cost, **(rejected(report, size, rejection) if rejection else report)}
             if rest:
                 message["rest"] = rest
@@ -286,7 +291,7 @@ class Lane:
                     cost = {}
                     report.get("snooze", {}).pop("limit", None)
                 elif rest and cause.reason == "TOO_LARGE":  # the outcome may fit without the output
-                    self.session.sender.flush(claim, rest)
+                    lost = self.session.sender.flush(claim, rest)
                     rest = None
                 elif rejection:
                     raise

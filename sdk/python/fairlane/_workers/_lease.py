@@ -58,6 +58,7 @@ class Claim:
         self.when_stopped: list[Callable[[], object]] = []
         self.output: Output | None = None
         self.cost: int | None = None  # as the handler reported it
+        self.renewed = False  # a new step has renewed the job's attempts
         # Where the handler runs, for the stack of one that hangs.
         self.thread = 0
         self.greenlet: object = None
@@ -74,6 +75,10 @@ class Claim:
     def replace(self, message: dict[str, Any]) -> None:
         """Replace the job with one whose arguments are decoded."""
         self.message, self._job = message, None
+
+    def is_last_attempt(self) -> bool:
+        """Report whether a failure uses up ``max_attempts``."""
+        return (0 if self.renewed else self.job.charged) + 1 >= self.job.max_attempts
 
     def is_overdue(self) -> bool:
         """Report whether ``max_run`` has passed, which tells a timeout from other losses. The margin allows for the cluster's clock."""

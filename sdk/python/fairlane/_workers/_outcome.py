@@ -27,6 +27,8 @@ def outcome(result: bytes, error: BaseException | None) -> Message:
         return {"snooze": {"delayMs": millis(error.delay), "limit": cut(error.limit, ERROR)}}
     if isinstance(error, Snooze):
         return {"snooze": {"delayMs": millis(max(error.delay, timedelta(0)))}}
+    if isinstance(error, Suspended) and error._report:
+        return {"suspend": dict(error._report)}
     if isinstance(error, Suspended):
         return {"suspend": {"signal": error.signal, "timeoutMs": millis(error.timeout)} if error.timeout else {}}
     if isinstance(error, Discard):
@@ -78,7 +80,7 @@ def log_error(claim: Claim, error: BaseException) -> None:
     elif not isinstance(error, GiveBack):
         words = "was discarded" if isinstance(error, Discard) else "failed"
         message = "job %d %s %s on attempt %d: %s"
-        if isinstance(error, Discard) or job.charged + 1 >= job.max_attempts:
+        if isinstance(error, Discard) or claim.is_last_attempt():
             summary = str(error).partition("\n\nTraceback (most recent call last):")[0]
             extra = {CAPTURED: True} if claim.captured else None
             logger.error(message, job.id, job.kind, words, job.attempt, summary, exc_info=error.__cause__ or error, extra=extra)
@@ -89,6 +91,6 @@ def log_error(claim: Claim, error: BaseException) -> None:
 def log_timeout(claim: Claim) -> None:
     """Log that an attempt exceeded ``max_run``."""
     job = claim.job
-    last = job.charged + 1 >= job.max_attempts or job.options.get("on_timeout") == "fail"
+    last = claim.is_last_attempt() or job.options.get("on_timeout") == "fail"
     message = "job %d %s timed out on attempt %d: it exceeded max_run (%g s)"
     logger.log(logging.ERROR if last else logging.WARNING, message, job.id, job.kind, job.attempt, claim.max_run)

@@ -59,6 +59,7 @@ class Output:
     """What one run has written and the cluster has not acknowledged: the ``Sink`` of its Run. The sender's lock guards it."""
 
     _checkpoints: ClaimCheckpoints | None = None
+    rejection: FairlaneError | None = None  # why some output is lost, which fails the attempt
     _timer: _Timer | None = None
     _interval = FLUSH_AFTER
 
@@ -185,6 +186,11 @@ class Output:
             self.close()
             return rest
 
+    def reject(self, why: FairlaneError) -> None:
+        """Give up on the remaining output, unless it has already left with the outcome. The handler's next write raises."""
+        if not self.closed:
+            self.closed = self.rejection = FairlaneError("OUTPUT_REJECTED", f"the job's output was rejected: {why}")
+
     def close(self) -> None:
         """Take and send nothing more."""
         with self._sender.changed:
@@ -291,11 +297,12 @@ class Sender:
         if self._timers[0] is timer:
             self.changed.notify_all()
 
-    def flush(self, claim: Claim, rest: dict[str, Any]) -> None:
-        """Send what ``Output.rest`` returned in calls of its own, and wait for that."""
+    def flush(self, claim: Claim, rest: dict[str, Any]) -> FairlaneError | None:
+        """Send what ``Output.rest`` returned in calls of its own, and wait for that. Returns the rejection, if any."""
         output = Output(self, claim)
         output.base, output.kept, output.used = int(rest["offset"]), bytearray(base64.b64decode(rest["data"])), True
         output.rest(0)
+        return output.rejection
 
     def run(self) -> None:
         """Send until the session ends."""
@@ -378,7 +385,7 @@ class Sender:
                     output.report = None
                     lost = "a progress report"
                 else:
-                    output.closed = error  # the handler's next write raises it
+                    output.reject(error)
                     output.close()
                     lost = "the remaining output"
             logger.warning("dropped %s of job %d: %s", lost, output.claim.id, error)
@@ -403,9 +410,9 @@ class Sender:
             elif not error or error.reason == "OUTPUT_GAP":
                 if not output.acknowledge(end, None if error else part.get("progress")):
                     error = FairlaneError("OUTPUT_GAP", f"the cluster has output up to offset {end} but had acknowledged {output.base}")
-                    output.closed = error
+                    output.reject(error)
             elif error.reason != "STATE_FULL":  # else it is kept until there is room
-                output.closed = error
+                output.reject(error)
             if output.closed:
                 output.close()
             self.changed.notify_all()
