@@ -1,6 +1,7 @@
 import type { Client } from "./client.js";
 import { explainOldNode } from "./control.js";
 import { FairlaneError, invalid } from "./errors.js";
+import { restoreGetters } from "./getters.js";
 import type { Cancel } from "./job.js";
 import { describeLoss, utf8Length } from "./json.js";
 import { defined } from "./options.js";
@@ -55,18 +56,31 @@ export interface Stored {
   needsRetry?: boolean;
   timedOut?: boolean;
   by?: string;
+  number?: string | number;
+  order?: string | number;
+  after?: string | number;
+  idleMs?: string | number;
+  parent?: string;
+  output?: string;
+  echoed?: boolean;
+  retried?: boolean;
 }
 
-export const wireType = (type: CheckpointType): string => "CHECKPOINT_TYPE_" + type.toUpperCase();
+/** StoredType includes the records for replays, which only workers list. */
+export type StoredType = CheckpointType | "error" | "wait";
+
+export const wireType = (type: StoredType): string => "CHECKPOINT_TYPE_" + type.toUpperCase();
 export const typeOf = ({ type }: Stored): CheckpointType =>
   type.replace("CHECKPOINT_TYPE_", "").toLowerCase() as CheckpointType;
 
-const maxNameBytes = 128,
-  maxValueBytes = 256 << 10;
+const maxNameBytes = 128;
+export const maxValueBytes = 256 << 10;
+/** A checkpoint counts overheadBytes in addition to its name and value. */
+export const overheadBytes = 64;
 /** A larger value goes into the client's store, because all checkpoints of a job share 2 MiB. */
 export const inlineBytes = 16 << 10;
 
-export function checkName(name: unknown, type: CheckpointType): void {
+export function checkName(name: unknown, type: CheckpointType | "sleep"): void {
   const field = `the name of a ${type}`;
   if (typeof name !== "string") throw invalid(field, `of type ${tagOf(name)}`, "expected a string");
   if (name && utf8Length(name) <= maxNameBytes && name.isWellFormed() && !name.includes("\0")) return;
@@ -101,7 +115,7 @@ export function encodeBytes(bytes: Uint8Array): Uint8Array {
 /** decodeValue decodes a value that has passed the store and the codec. */
 export function decodeValue(type: CheckpointType, bytes: Uint8Array): unknown {
   if (type === "signal") return resultOf(bytes) ?? null;
-  return isMarked(bytes) ? bytes.slice(bytesMark.length) : resultOf(bytes);
+  return isMarked(bytes) ? bytes.slice(bytesMark.length) : restoreGetters(resultOf(bytes), bytes);
 }
 
 /** readCheckpoints returns all pages of ListCheckpoints. */

@@ -1,12 +1,12 @@
 import { isFinal, progressOf, stateOf, type Progress, type State } from "./types.js";
 import { fromBase64, type Json } from "./wire.js";
 
-/** A piece of a job's output, a progress report, or both. */
+/** A piece of a job's output, a progress report, or the news that the job is waiting. */
 export interface Chunk {
   data: Uint8Array;
   /** `data` decoded as UTF-8. A character split across chunks is delivered with the next one, and an incomplete one becomes U+FFFD. */
   text: string;
-  /** The previous attempt failed or was lost and a new one has started. Discard what you have read. */
+  /** The previous attempt failed, was lost or was suspended, and a new one has started. Discard what you have read. */
   restarted: boolean;
   attempt: number;
   /** The position of `data` in this attempt's output, in bytes. */
@@ -14,6 +14,10 @@ export interface Chunk {
   /** The number of bytes before `offset` that were dropped because of max_output_bytes. */
   skipped: number;
   progress?: Progress;
+  /** True in a chunk without data when the job is suspended. The wait is over when the next attempt starts. */
+  waiting?: boolean;
+  /** The signal that a waiting job waits for, if any. */
+  signal?: string;
 }
 
 /** OutputReader is where we are in the output of a job. */
@@ -22,6 +26,8 @@ export class OutputReader {
   private attempt = 0;
   private offset = 0;
   private progress = "";
+  /** waited is the latest attempt whose suspension was reported. A node repeats it after a reconnection. */
+  private waited = 0;
   private given = false;
   private restart = false;
   private text = newDecoder();
@@ -85,6 +91,13 @@ export class OutputReader {
       });
       this.given = true;
       this.restart = false;
+    }
+    if (m["waiting"] && attempt > this.waited) {
+      const { signal } = m["waiting"] as { signal?: string },
+        empty = { data: new Uint8Array(), text: "", restarted: false, skipped: 0 };
+      out.push({ ...empty, attempt, offset: this.offset, waiting: true, signal });
+      this.waited = attempt;
+      this.given = true;
     }
     if (over) this.state = state;
     return { out, then: over ? "end" : last ? "again" : undefined };

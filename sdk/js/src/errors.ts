@@ -12,6 +12,7 @@ export type Reason =
   | "UNIQUE_CONFLICT"
   | "BATCH_CLOSED"
   | "CHECKPOINT_LIMIT"
+  | "PATH_CHANGED"
   | "UNKNOWN_QUEUE"
   | "BAD_LANES"
   | "SESSION_REPLACED"
@@ -60,7 +61,8 @@ export interface ErrorParts {
   cause?: unknown;
 }
 
-const brand = Symbol.for("fairlane.error");
+/** @internal */
+export const brand = Symbol.for("fairlane.error");
 
 /** A rejected request, or a request that received no response. Match on its `reason`. */
 export class FairlaneError extends Error {

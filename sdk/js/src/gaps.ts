@@ -50,8 +50,8 @@ function watched(chunk: Chunk, learn: () => void, use: () => void): Chunk {
     get: () => (onRead(), chunk[name]),
     set: (value: unknown) => Object.assign(chunk, { [name]: value }),
   });
-  const { restarted, attempt, progress } = chunk;
-  return Object.defineProperties({ restarted, attempt, progress } as Chunk, {
+  const { offset: _offset, skipped: _skipped, data: _data, text: _text, ...rest } = chunk;
+  return Object.defineProperties(rest as Chunk, {
     // The position comes first, so that a copy of the whole chunk reads it before the content.
     offset: field("offset", learn),
     skipped: field("skipped", learn),

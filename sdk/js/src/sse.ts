@@ -21,10 +21,11 @@ export async function* serverSentEvents(job: Job, o: Cancel): AsyncGenerator<str
         continue;
       }
       if (got.done) break;
-      const { text, skipped, progress } = got.value;
+      const { text, skipped, progress, waiting, signal = "" } = got.value;
       if (got.value.attempt !== attempt) yield event("attempt", { attempt: (attempt = got.value.attempt) });
       if (text || skipped) yield event("output", { text, skipped: skipped ? String(skipped) : undefined });
       if (progress) yield event("progress", { fraction: progress.fraction, message: progress.message });
+      if (waiting) yield event("waiting", { signal });
       next = chunks.next();
     }
     yield event("done", { state: "JOB_STATE_SUCCEEDED" });

@@ -135,8 +135,8 @@ export interface JobInfo {
   failedChild?: string;
   /** The number of the job's steps, cursors, children and signals, if it has any. */
   checkpoints?: number;
-  /** Set while the job waits for `signal`, which times out at `dueAt`, or without `signal` for its children. */
-  suspension?: { signal?: string; since: Date };
+  /** Set while the job waits for signals, a sleep, or else its children. `dueAt` is the earliest deadline. */
+  suspension?: { signal?: string; otherSignals?: string[]; sleep?: string; since: Date };
   /** The sum of the costs that the attempts reported, and the latest 32 of them by attempt number. */
   totalCost?: number;
   attemptCosts?: Record<number, number>;
@@ -198,7 +198,12 @@ function resumeOf(m: Json): Partial<JobInfo> {
     children: children && countsOf(children),
     suspension:
       suspension &&
-      defined({ signal: suspension["signal"], since: new Date(Number(suspension["sinceMs"] ?? 0)) }),
+      defined({
+        signal: suspension["signal"],
+        otherSignals: suspension["otherSignals"] as string[] | undefined,
+        sleep: suspension["sleep"],
+        since: new Date(Number(suspension["sinceMs"] ?? 0)),
+      }),
     totalCost: m["totalCost"] === undefined ? undefined : Number(m["totalCost"]),
     attemptCosts:
       attemptCosts && Object.fromEntries(Object.entries(attemptCosts).map(([n, cost]) => [n, Number(cost)])),

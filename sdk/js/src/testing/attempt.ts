@@ -58,6 +58,7 @@ function begin(entry: Entry, fence: string, client: Client, call: Backend["call"
       running.has((written += data.length));
     },
     results: (query) => readResults(client, job.id, query, running.signal()),
+    isFake: true,
     backend: () => {
       const { payloads, middleware } = client,
         stop = (status: string) => running.stop(status === "LOST" ? "LOST_CLAIM" : "CANCELLED");

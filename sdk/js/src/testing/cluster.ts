@@ -9,7 +9,7 @@ import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import type { Handler, Handling } from "../worker/execute.js";
-import type { ResumableRun } from "../worker/resume/types.js";
+import type { DurableRun } from "../worker/resume/types.js";
 import { serve } from "./api.js";
 import { attempt, endAttempt } from "./attempt.js";
 import { Clock } from "./clock.js";
@@ -99,8 +99,8 @@ const pollMs = 20;
  * Unique jobs, dependencies and batches work as in a cluster, except for retries in place, repairs, chains and
  * `onFinish`. Debouncing and the expiry of an unsealed batch use the same clock.
  *
- * Handlers can use steps, children and signals. Waiting for a job does not skip to the timeout of a signal,
- * so call `advance` for that.
+ * Handlers can use steps, children, signals and sleeps. Waiting for a job does not skip to the timeout of a signal
+ * or the end of a sleep, so call `advance` for that.
  *
  *     const fake = new FakeCluster().handle(resize, () => ({ path: "x" }));
  *     await myRoute(fake.client);
@@ -153,7 +153,7 @@ export class FakeCluster {
 
   /** `handlers` maps kinds to handlers. Each gets the output of the schema that its job was enqueued with. */
   constructor(
-    private readonly handlers: Record<string, (args: never, run: ResumableRun) => unknown> = {},
+    private readonly handlers: Record<string, (args: never, run: DurableRun) => unknown> = {},
     options: FakeOptions = {},
   ) {
     checkNames(options, optionNames);
@@ -208,18 +208,21 @@ export class FakeCluster {
   }
 
   /** Registers a handler, as `Worker.handle` does. Pending jobs of its kind start to run. */
-  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: ResumableRun) => R | Promise<R>): this {
+  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: DurableRun) => R | Promise<R>): this {
     if (typeof task === "string") this.handled.set(task, { handler: f as Handler });
     else this.handled.set(task.kind, { task, handler: f as Handler });
     for (const job of this.jobs) void this.run(this.entries.get(job)!);
     return this;
   }
 
-  /** Waits until the job is suspended for this signal or, without one, for its children. It throws if the job finishes. */
+  /** Waits until the job is suspended for this signal or, without one, for a sleep or its children. It throws if the job finishes. */
   async untilSuspended(job: { id: string }, signal?: string): Promise<void> {
     const entry = this.find({ id: job.id }),
-      stop = new AbortController(),
-      check = () => void (isSuspended(entry) && entry.resume!.suspension!.signal === signal && stop.abort());
+      stop = new AbortController();
+    const check = (): void => {
+      const { signal: first, otherSignals = [] } = entry.resume?.suspension ?? {};
+      if (isSuspended(entry) && [first, ...otherSignals].includes(signal)) stop.abort();
+    };
     this.watchers.add(check);
     check();
     try {

@@ -71,13 +71,10 @@ export class FakeDependencies {
       if (!hasEnded(entry)) continue;
       const outcome = entry.timedOut ? "timedOut" : outcomes[entry.job.state as keyof typeof outcomes];
       if (entry.parent?.live.delete(entry)) {
-        const { entry: parent, live, suspension } = entry.parent;
+        const { entry: parent, suspension } = entry.parent;
         parent.clock.skip(parent, entry.times.finishedMs);
         if (!isUnfinished(parent)) todo.push(parent);
-        else if (!live.size && suspension && suspension.signal === undefined) {
-          entry.parent.suspension = undefined;
-          start(parent);
-        }
+        else if (suspension && entry.parent.wake!()) start(parent);
       }
       for (const dependent of entry.dependents.splice(0)) {
         const waits = dependent.waits!;

@@ -54,7 +54,9 @@ export interface Resume {
   /** children has the current job of each child, by its first ID. live has those that have not ended. */
   children: Map<string, Entry>;
   live: Set<Entry>;
-  suspension?: { signal?: string; sinceMs: number };
+  suspension?: { signal?: string; otherSignals?: string[]; sleep?: string; sinceMs: number };
+  /** wake ends the suspension if one of its waits is over, and reports whether it did. */
+  wake?: () => boolean;
 }
 
 export function resumeOf(entry: Entry): Resume {
@@ -168,6 +170,7 @@ function wireResume(entry: Entry): Json {
   }
   return {
     checkpoints: resume?.checkpoints.size || undefined,
+    replayRecords: resume?.checkpoints.records || undefined,
     children: children["total"] ? children : undefined,
     suspension: isSuspended(entry) ? resume!.suspension : undefined,
     ...(costs.length && {

@@ -4,12 +4,14 @@ import { jobOptions } from "../options.gen.js";
 import { decodeOptions, defined } from "../options.js";
 import { Payloads } from "../payloads.js";
 import type { EnqueueOptions } from "../task.js";
-import { argsOf, type State } from "../types.js";
+import { argsOf, isFinal, stateOf, type State } from "../types.js";
 import { isBytes } from "../values.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import type { Backend } from "../worker/resume/claim.js";
+import type { Suspend } from "../worker/resume/errors.js";
 import { FakeCheckpoints } from "./checkpoints.js";
 import { checkJob } from "./limits.js";
+import { FakeWaits } from "./waits.js";
 
 /** What has happened to a job before an attempt of a FakeRun. */
 export interface FakeProgress {
@@ -38,6 +40,7 @@ export class History {
   readonly checkpoints = new FakeCheckpoints();
   readonly children = new Map<string, FakeChild>();
   private readonly outcomes = new Map<string, Json>();
+  private now = 0;
 
   add({ steps = {}, cursors = {}, children = {}, signals = {}, timedOut = [] }: FakeProgress): void {
     for (const [type, values] of [
@@ -53,6 +56,20 @@ export class History {
     for (const name of timedOut) this.checkpoints.put({ type: wireType("signal"), name, timedOut: true });
     for (const [name, { result, error, state = error ? "failed" : "succeeded" }] of Object.entries(children))
       this.outcomes.set(name, { state: "JOB_STATE_" + state.toUpperCase(), result: encoded(result), error });
+  }
+
+  /** resume prepares the next attempt. If nothing else has ended a suspension, its first sleep does. */
+  resume(suspension: Suspend | undefined): void {
+    if (!suspension) return this.checkpoints.forget();
+    const waits = this.checkpoints.suspend(suspension);
+    if (!this.waits().settle(waits) && !suspension.busyMs)
+      this.now = waits.find(({ name }) => name.startsWith("sleep:"))?.deadline ?? this.now;
+  }
+
+  private waits(): FakeWaits {
+    return new FakeWaits(this.checkpoints, this.now, (id) =>
+      this.outcome(id).every(({ state }) => isFinal(stateOf(state))),
+    );
   }
 
   values(type: "step" | "cursor"): Record<string, unknown> {
@@ -71,8 +88,7 @@ export class History {
         return {
           ids: (request["children"] as { name: string; job: Json }[]).map((one) => this.enqueue(one)),
         };
-      this.checkpoints.save(request, by);
-      return {};
+      return { waits: this.waits().poll(request), ...this.checkpoints.save(request, by) };
     };
     return {
       session: "1",

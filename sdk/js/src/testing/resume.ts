@@ -1,17 +1,28 @@
 import { wireType, type Stored } from "../checkpoints.js";
 import { FairlaneError, reasonOf } from "../errors.js";
 import { toBase64, type Json } from "../wire.js";
-import type { Wait } from "../worker/resume/errors.js";
-import { FakeCheckpoints } from "./checkpoints.js";
-import { isUnfinished, linksOf, resumeOf, summary, wireState, type Entry } from "./entry.js";
+import type { Suspend } from "../worker/resume/errors.js";
+import { splitWaitName } from "../worker/resume/waits.js";
+import { FakeCheckpoints, type Kept } from "./checkpoints.js";
+import {
+  isSuspended,
+  isUnfinished,
+  limitsOf,
+  linksOf,
+  resumeOf,
+  summary,
+  wireState,
+  type Entry,
+} from "./entry.js";
 import { checkJob, holds } from "./limits.js";
+import { FakeWaits } from "./waits.js";
 
 // Checkpoints, children, signals and suspensions in the fake cluster.
 
 const maxDepth = 32;
 
 export class FakeResume {
-  /** timeouts has the time, on the limits' clock, at which each wait for a signal times out. */
+  /** timeouts has the time, on the limits' clock, of each suspended job's earliest deadline. */
   private readonly timeouts = new Map<Entry, number>();
 
   constructor(
@@ -31,9 +42,14 @@ export class FakeResume {
     if (method.endsWith("/ListCheckpoints")) return this.list(entry, request);
     if (method.endsWith("/ListPrerequisites")) return listChildren(entry, request);
     if (method.endsWith("/EnqueueChildren")) return this.enqueue(entry, request["children"] as NewChild[]);
-    resumeOf(entry).checkpoints.save(request, stamp(entry));
+    const waits = this.waitsOf(entry).poll(request),
+      saved = resumeOf(entry).checkpoints.save(request, stamp(entry)),
+      hasStep = (request["checkpoints"] as Stored[] | undefined)?.some(
+        ({ type }) => type === wireType("step"),
+      );
+    if (hasStep && !limitsOf(entry).maxAttempts) entry.charged = 0;
     if (request["cost"] !== undefined) entry.attempts.at(-1)!["cost"] = request["cost"];
-    return { cancelled: !isUnfinished(entry) };
+    return { ...saved, waits, renewed: !entry.charged, cancelled: !isUnfinished(entry) };
   }
 
   list(entry: Entry, request: Json): Json {
@@ -90,15 +106,43 @@ export class FakeResume {
   }
 
   /** suspend begins a wait, unless it is already over. */
-  suspend(entry: Entry, { signal, timeoutMs = 0 }: Wait): void {
+  suspend(entry: Entry, suspension: Suspend): void {
     const resume = resumeOf(entry);
     entry.message["options"] &&= { ...linksOf(entry.message), startWithinMs: undefined };
     entry.times.startByMs = undefined;
-    if (signal === undefined ? !resume.live.size : resume.checkpoints.get("signal", signal)) return;
-    resume.suspension = { signal, sinceMs: entry.clock.now(entry) };
-    if (signal === undefined) return;
-    entry.times.dueMs = entry.clock.now(entry) + timeoutMs;
-    this.timeouts.set(entry, this.cluster.now() + timeoutMs);
+    const waits = resume.checkpoints.suspend(suspension),
+      names = (type: string) =>
+        waits.map(({ name }) => splitWaitName(name)).flatMap(([is, name]) => (is === type ? name : [])),
+      deadline = waits[0]?.deadline ?? Infinity,
+      needsAllChildren = waits.length <= 1 && deadline === Infinity;
+    resume.wake = () => {
+      if (needsAllChildren ? resume.live.size : !this.waitsOf(entry).settle(waits)) return false;
+      resume.suspension = entry.times.dueMs = undefined;
+      this.timeouts.delete(entry);
+      return true;
+    };
+    if (suspension.busyMs || resume.wake()) return;
+    const [signal, ...others] = names("signal"),
+      sleeps = names("sleep"),
+      sinceMs = entry.clock.now(entry);
+    resume.suspension = {
+      signal,
+      otherSignals: others.length ? others : undefined,
+      sleep: sleeps[0],
+      sinceMs,
+    };
+    if (deadline === Infinity) return;
+    entry.times.dueMs = sinceMs + deadline - this.cluster.now();
+    this.timeouts.set(entry, deadline);
+  }
+
+  private waitsOf(entry: Entry): FakeWaits {
+    const { checkpoints, children, live } = resumeOf(entry);
+    return new FakeWaits(checkpoints, this.cluster.now(), (id) => !live.has(children.get(id)!));
+  }
+
+  private wake(entry: Entry): void {
+    if (isSuspended(entry) && entry.resume!.wake!()) this.cluster.start(entry);
   }
 
   signal(addressed: Entry, { name, json, data }: Json): Json {
@@ -118,10 +162,7 @@ export class FakeResume {
   private set(entry: Entry, signal: Omit<Stored, "type">): void {
     const resume = resumeOf(entry);
     resume.checkpoints.put({ type: wireType("signal"), ...signal, ...stamp(entry) });
-    if (resume.suspension?.signal !== signal.name) return;
-    resume.suspension = entry.times.dueMs = undefined;
-    this.timeouts.delete(entry);
-    this.cluster.start(entry);
+    this.wake(entry);
   }
 
   get nextTimeout(): number {
@@ -131,8 +172,7 @@ export class FakeResume {
   expire(): void {
     for (const [entry, at] of this.timeouts) {
       if (!isUnfinished(entry)) this.timeouts.delete(entry);
-      else if (at <= this.cluster.now())
-        this.set(entry, { name: entry.resume!.suspension!.signal!, timedOut: true });
+      else if (at <= this.cluster.now()) this.wake(entry);
     }
   }
 
@@ -148,9 +188,15 @@ export class FakeResume {
       for (const child of [...resume.live]) this.cluster.cancel(child);
       return;
     }
-    const failed = ({ child }: Stored): boolean =>
+    const failed = ({ child }: Partial<Stored>): boolean =>
       ["FAILED", "CANCELLED"].includes(resume.children.get(child ?? "")?.job.state ?? "");
-    const kept = resume.checkpoints.values().filter(({ timedOut }) => !timedOut);
+    resume.checkpoints.forget();
+    const isRepeated = ({ name, children }: Kept): boolean =>
+      children?.some((child) => failed({ child })) ??
+      resume.checkpoints.get("signal", splitWaitName(name)[1])?.timedOut === true;
+    const kept = resume.checkpoints
+      .values()
+      .filter((one) => !(one.deadline ? isRepeated(one) : one.timedOut));
     resume.checkpoints = new FakeCheckpoints(kept.map((one) => ({ ...one, needsRetry: failed(one) })));
     retry.resume = Object.assign(resume, { entry: retry, suspension: undefined });
   }

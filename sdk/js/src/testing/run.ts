@@ -4,8 +4,8 @@ import type { Prerequisite } from "../prerequisites.js";
 import type { TraceContext } from "../trace.js";
 import { isFinal } from "../types.js";
 import type { Stop } from "../worker/messages.js";
-import type { Wait } from "../worker/resume/errors.js";
-import type { ResumableRun } from "../worker/resume/types.js";
+import type { Suspend, Wait } from "../worker/resume/errors.js";
+import type { DurableRun } from "../worker/resume/types.js";
 import { Running } from "../worker/run.js";
 import { History, type FakeChild, type FakeProgress } from "./history.js";
 
@@ -42,7 +42,7 @@ export interface FakeRunOptions extends FakeProgress {
  *     assert.match(fake.output, /done/);
  */
 export class FakeRun {
-  readonly run: ResumableRun;
+  readonly run: DurableRun;
   /** The handler's progress reports. */
   readonly reports: { fraction: number; message: string }[] = [];
   private readonly running: Running;
@@ -52,12 +52,13 @@ export class FakeRun {
 
   constructor(
     private readonly options: FakeRunOptions = {},
-    /** @internal */ earlier?: { history: History; charged: number },
+    /** @internal */ earlier?: { history: History; charged: number; suspension?: Suspend },
   ) {
     const { needs, limitedBy = [], cost, affinity, batch, results, lastAttempt, ...rest } = options,
       { steps, cursors, children, signals, timedOut, ...given } = rest;
     this.history = earlier?.history ?? new History();
     this.history.add({ steps, cursors, children, signals, timedOut });
+    earlier?.history.resume(earlier.suspension);
     const attempt = given.attempt ?? (lastAttempt ? (given.maxAttempts ?? 1) : 1);
     const maxAttempts =
       given.maxAttempts ?? (lastAttempt ? attempt : Math.max(4, attempt + (lastAttempt === false ? 1 : 0)));
@@ -77,6 +78,7 @@ export class FakeRun {
         kind: "test",
         ...job,
         checkpoints: this.history.checkpoints.size,
+        replayRecords: this.history.checkpoints.records,
         options: { needs, limitedBy: entries(limitedBy, "limitedBy"), cost, affinity, batch },
         prerequisites: prerequisites && countsOf(prerequisites),
       },
@@ -85,6 +87,7 @@ export class FakeRun {
           this.parts.push(new Uint8Array(data));
           this.running.has((written += data.length));
         },
+        isFake: true,
         backend: () => this.history.backend({ job: this.run.id, attempt }),
         results: () => prerequisites!.values(),
         progress: (fraction, message) => this.reports.push({ fraction, message }),
@@ -121,7 +124,7 @@ export class FakeRun {
     return [...this.history.children.values()];
   }
 
-  /** Set if this attempt is suspended: for `signal`, or without one for its children. */
+  /** Set if this attempt is suspended: for `signal`, for `sleep`, or else for its children. */
   get suspension(): Wait | undefined {
     return this.running.state?.wait;
   }
@@ -130,25 +133,32 @@ export class FakeRun {
    * Calls a handler, and ends the attempt as a worker does: it lets running steps finish, throws Suspended even if
    * the handler caught it, and throws if the handler did not wait for a child.
    */
-  async call<A, R>(handler: (args: A, run: ResumableRun) => R, args: NoInfer<A>): Promise<Awaited<R>> {
+  async call<A, R>(handler: (args: A, run: DurableRun) => R, args: NoInfer<A>): Promise<Awaited<R>> {
     let result: Awaited<R>;
     try {
       result = await handler(args, this.run);
     } catch (error) {
-      await this.running.settle(true);
+      await this.running.settle({ error });
       throw error;
     }
-    await this.running.settle(false);
+    await this.running.settle();
     return result;
   }
 
-  /** Returns the job's next attempt, which has its checkpoints and whatever has happened meanwhile. */
+  /**
+   * Returns the job's next attempt, which has its checkpoints and whatever has happened meanwhile. If that ends no
+   * wait, the earliest sleep ends.
+   */
   next(meanwhile: FakeProgress = {}): FakeRun {
     const { steps: _s, cursors: _c, children: _ch, signals: _si, timedOut: _t, ...options } = this.options,
       { attempt, maxAttempts, charged } = this.run;
     return new FakeRun(
       { ...options, ...meanwhile, attempt: attempt + 1, maxAttempts, lastAttempt: undefined },
-      { history: this.history, charged: charged + (this.suspension ? 0 : 1) },
+      {
+        history: this.history,
+        charged: charged + (this.suspension ? 0 : 1),
+        suspension: this.running.state?.suspension,
+      },
     );
   }
 

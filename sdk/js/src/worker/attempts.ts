@@ -35,6 +35,8 @@ export class Attempts {
       payloads: Client["payloads"];
       client: Client;
       stopMs: number;
+      /** drain aborts when a graceful shutdown begins. */
+      drain: AbortSignal;
       log: Log;
       warn: Warn;
       send: (m: ToThread) => void;
@@ -81,12 +83,13 @@ export class Attempts {
       call: (method, request, signal) =>
         link.call(method, () => request, { signal, harmless: true, failed: () => {} }),
       stop: (status) => this.o.send({ t: "status", fence, status }),
+      isDraining: () => this.o.drain.aborted,
     };
   }
 
   private async attempt(running: Running, timed: boolean): Promise<void> {
     const began = performance.now(),
-      { id, kind, attempt, charged, maxAttempts } = running.run,
+      { id, kind, attempt, maxAttempts } = running.run,
       handling = this.o.handling(kind);
     if (this.byJob.has(id)) await sleep(lingerMs);
     const earlier = this.byJob.get(id);
@@ -101,7 +104,7 @@ export class Attempts {
     }
     const { outcome, error } = executed;
     if ("error" in outcome && running.stoppedAt === undefined) {
-      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed${outcome.discard ? " permanently" : ""}`;
+      const message = `fairlane: attempt ${running.run.charged + 1} of ${maxAttempts} of ${kind} ${id} failed${outcome.discard ? " permanently" : ""}`;
       this.o.log(
         outcome.discard || running.run.lastAttempt ? "error" : "warn",
         message,
@@ -110,7 +113,7 @@ export class Attempts {
       );
     }
     if (running.cost !== undefined) outcome.cost = running.cost;
-    if (running.state) outcome.sequence = running.state.sequence;
+    if (running.state) outcome.sequence = running.state.saves.sequence;
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { currentKey } from "../attempt.js";
-import type { ResumableRun } from "./resume/types.js";
+import type { DurableRun } from "./resume/types.js";
 import type { Running } from "./run.js";
 
 // Which attempt the calling code belongs to, and what happens to errors that nobody awaits.
@@ -32,7 +32,7 @@ export function within<T>(running: Running, f: () => T): T {
 }
 
 /** Returns the run that the calling code belongs to, for example to add the job ID to log lines. */
-export function currentRun(): ResumableRun | undefined {
+export function currentRun(): DurableRun | undefined {
   return current.getStore()?.run;
 }
 

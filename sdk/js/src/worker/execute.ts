@@ -9,11 +9,11 @@ import type { Schema } from "../task.js";
 import { resultOf } from "../types.js";
 import { isBytes } from "../values.js";
 import type { Outcome } from "./messages.js";
-import type { ResumableRun } from "./resume/types.js";
+import type { DurableRun } from "./resume/types.js";
 import type { Running } from "./run.js";
 import { Discard, outcomeOf } from "./steer.js";
 
-export type Handler = (args: unknown, run: ResumableRun) => unknown;
+export type Handler = (args: unknown, run: DurableRun) => unknown;
 
 /** Handling is a handler, with its task if it was registered with one. */
 export type Handling = {
@@ -58,10 +58,10 @@ export async function execute(
         ? handling.handler(task?.args ? checked : running.args(), run)
         : handling.inThread(running, checked));
     } catch (error) {
-      if (running.resumes) await running.settle(true);
+      if (running.resumes) await running.settle({ error });
       throw error;
     }
-    if (running.resumes) await running.settle(false);
+    if (running.resumes) await running.settle();
     const bytes = "handler" in handling ? encoded(returned, task?.result, running) : (returned as Uint8Array);
     running.checkOutput();
     // Without a codec or a store, sealResult only rejects bytes that look like a reference, which starts with NUL.
@@ -76,10 +76,13 @@ export async function execute(
     await (layers.length ? around(layers, attempt) : attempt());
     executed = { outcome: { result } };
   } catch (error) {
+    // Middleware can fail in a step of its own, before the handler.
+    if (running.resumes) await running.settle({ error }).catch(() => {});
     executed = { outcome: outcomeOf(error), error };
   }
-  // Middleware can catch or replace the error of a suspension too.
-  if (running.state?.wait) executed = { outcome: { suspend: running.state.wait } };
+  // Middleware can catch or replace the error of a suspension or a release too.
+  if (running.state?.suspension) executed = { outcome: { suspend: running.state.suspension } };
+  else if (running.state?.isReleased) executed = { outcome: outcomeOf(running.stopped) };
   running.isDecided = true;
   if (running.incomplete && !running.runsAgain(executed.outcome))
     for (const cancel of running.incomplete.values()) await cancel();

@@ -17,13 +17,13 @@ import { guardProcess } from "./current.js";
 import type { Handler, Handling } from "./execute.js";
 import type { Config, ToMain, WorkerEvent } from "./messages.js";
 import { Rooms } from "./rooms.js";
-import type { ResumableRun } from "./resume/types.js";
+import type { DurableRun } from "./resume/types.js";
 
 export { TimedOut } from "../errors.js";
 export { currentRun } from "./current.js";
 export type { WorkerEvent } from "./messages.js";
 export { ChildFailed, SignalTimeout, Suspended } from "./resume/errors.js";
-export type { Child, ChildOptions, ResumableRun, Saved } from "./resume/types.js";
+export type { Child, ChildOptions, DurableRun, ResumableRun, Saved } from "./resume/types.js";
 export type { Run } from "./run.js";
 export { Discard, GiveBack, RateLimited, RetryAfter, Snooze } from "./steer.js";
 
@@ -156,7 +156,7 @@ export class Worker {
    * Registers the handler for a task. Its return value is the job's result. The worker receives
    * only the kinds that it has handlers for.
    */
-  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: ResumableRun) => R | Promise<R>): this {
+  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: DurableRun) => R | Promise<R>): this {
     if (typeof f !== "function") throw invalid("the handler", String(f), "expected a function");
     return this.add({ task: typeof task === "string" ? { kind: task } : task, handler: f as Handler });
   }
@@ -179,7 +179,7 @@ export class Worker {
   }
 
   /** Registers a fallback handler for all other kinds. `run.kind` is the actual kind. */
-  handleRest(f: (args: unknown, run: ResumableRun) => unknown): this {
+  handleRest(f: (args: unknown, run: DurableRun) => unknown): this {
     if (this.began || this.rest) throw new Error("handleRest can be called only once, before run");
     this.rest = { handler: f };
     return this;
@@ -217,7 +217,8 @@ export class Worker {
   /**
    * Claims and runs jobs until the signal aborts or, if you pass no signal, until SIGTERM or
    * SIGINT. It then shuts down gracefully: it stops claiming jobs, lets handlers finish within
-   * `graceMs`, and releases the remaining jobs without counting an attempt. With `exitWhenIdleMs`,
+   * `graceMs`, and releases the remaining jobs without counting an attempt. A job with steps is
+   * released before its next step. With `exitWhenIdleMs`,
    * it also resolves when the worker is idle.
    *
    * It throws SESSION_REPLACED if another process takes the worker's name, BAD_LANES or another
@@ -311,6 +312,7 @@ export class Worker {
       payloads: this.client.payloads,
       client: this.client,
       stopMs: this.stopMs,
+      drain,
       log: this.log,
       warn: warnOnceTo(this.log),
       send: connection.send,

@@ -3,7 +3,7 @@ import type { Loaded } from "../node.js";
 import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
-import type { Wait } from "./resume/errors.js";
+import type { Suspend } from "./resume/errors.js";
 import type { Call, Reply } from "./resume/remote.js";
 
 // The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
@@ -44,7 +44,7 @@ export interface Config {
 export type Outcome = { cost?: number; sequence?: number } & (
   | { result: Uint8Array }
   | { error: string; discard?: boolean; retryAfterMs?: number; cause?: string }
-  | { suspend: Wait }
+  | { suspend: Suspend }
   | { snoozeMs: number; limit?: string }
   | { giveBackMs: number }
 );
@@ -73,12 +73,14 @@ export interface Assigned {
   leaseMs: number;
 }
 
+/** Status is what the cluster has told the main thread about a claim, or DRAINING to release it between steps. */
+export type Status = "LOST" | "CANCELLED" | "DRAINING";
+
 export type ToThread =
   | { t: "done"; all: { fence: string; outcome: Outcome }[] }
   | { t: "write"; fence: string; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fence: string; fraction: number; message: string }
-  /** status: the response to a request of the main thread has said this about a claim. */
-  | { t: "status"; fence: string; status: "LOST" | "CANCELLED" }
+  | { t: "status"; fence: string; status: Status }
   | { t: "drain" };
 
 export type ToMain =

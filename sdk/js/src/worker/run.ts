@@ -11,8 +11,11 @@ import type { Outcome, Stop } from "./messages.js";
 import type { Backend } from "./resume/claim.js";
 import { attemptOver, Suspended } from "./resume/errors.js";
 import { Methods, type NewChild } from "./resume/methods.js";
+import { Replay, type Failure } from "./resume/replay.js";
 import { ResumeState, type Operations } from "./resume/state.js";
-import type { Child, ResumableRun, ResumeMethods } from "./resume/types.js";
+import { recordOutput } from "./resume/steps.js";
+import { textOf, Transcript } from "./resume/transcript.js";
+import type { Child, DurableRun, ResumeMethods } from "./resume/types.js";
 import { outcomeOf, truncate } from "./steer.js";
 
 /** One attempt of a job, passed to the handler. */
@@ -28,7 +31,7 @@ export interface Run {
   /** The number of earlier attempts that failed or were lost. Snoozed, suspended and released ones do not count. */
   readonly charged: number;
   readonly maxAttempts: number;
-  /** Whether the job fails permanently if this attempt fails. */
+  /** Whether the job fails permanently if this attempt fails. Saving a step can reset this and `charged`. */
   readonly lastAttempt: boolean;
   readonly priority: number;
   /**
@@ -100,6 +103,9 @@ export interface Run {
 const maxAhead = 1 << 20;
 const maxMessage = 1 << 10;
 const maxIntervalMs = 60_000;
+/** This much of the output before the first step is compared with that of steps, in a new job and in a resumed one. */
+const newPreludeBytes = 16 << 10,
+  resumedPreludeBytes = 16 << 20;
 const utf8 = new TextEncoder();
 
 const reasons: Record<Exclude<Stop, "TIMED_OUT">, string> = {
@@ -120,6 +126,7 @@ export interface RunPort {
   /** A run has a backend for its checkpoints or, in a handler thread, the operations of the main thread's run. */
   backend?(): Backend;
   operations?(): Operations;
+  isFake?: boolean;
   /** intervalMs is undefined unless the run has set an output interval. */
   write(data: Uint8Array, intervalMs: number | undefined): void;
   progress(fraction: number, message: string): void;
@@ -143,7 +150,7 @@ const lazySignal = {
 
 /** Running is the run of one handler, seen from the worker. */
 export class Running implements Attempt {
-  readonly run: ResumableRun;
+  readonly run: DurableRun;
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
   stoppedBy: Stop | undefined;
@@ -161,6 +168,7 @@ export class Running implements Attempt {
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
   private methods: Methods | undefined;
+  private ownTranscript: Transcript | undefined;
   /** rejected is why the rest of the output cannot be stored. */
   private rejected: unknown;
   /** half is the first half of a surrogate pair that ended the last write, as a token of a model can. */
@@ -181,7 +189,7 @@ export class Running implements Attempt {
       maxAttempts = Number(job["maxAttempts"] ?? 0),
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
     const { limitedBy = [], cost = 1, affinity = "" } = flowOf(job);
-    const run: Omit<ResumableRun, "signal"> = {
+    const run: Omit<DurableRun, "signal"> = {
       id: text("id"),
       origin: text("origin") || text("id"),
       kind: text("kind"),
@@ -220,6 +228,7 @@ export class Running implements Attempt {
         this.resume().enqueueMany(all as NewChild[])) as ResumeMethods["enqueueMany"],
       waitFor: ((all: Child[], o?: object) => this.resume().waitFor(all, o)) as ResumeMethods["waitFor"],
       waitForSignal: ((name, o) => this.resume().waitForSignal(name, o)) as ResumeMethods["waitForSignal"],
+      sleep: (name, ms) => this.resume().sleep(name, ms),
       setCost: (actual) => {
         if (!Number.isInteger(actual) || actual < 0 || actual > 1e12)
           throw invalid(
@@ -234,14 +243,14 @@ export class Running implements Attempt {
       willRetry: (error) => {
         if (this.state?.wait || error instanceof Suspended) return true;
         const outcome = outcomeOf(error);
-        return !("error" in outcome) || !(outcome.discard || lastAttempt);
+        return !("error" in outcome) || !(outcome.discard || run.lastAttempt);
       },
       progress: (fraction, message = "") => {
         if (!this.over) port.progress(this.clamped(Number(fraction) || 0), truncate(message, maxMessage));
       },
     };
     Object.defineProperty(run, owner, { value: this });
-    this.run = Object.defineProperty(run, "signal", lazySignal) as ResumableRun;
+    this.run = Object.defineProperty(run, "signal", lazySignal) as DurableRun;
   }
 
   args(): unknown {
@@ -271,7 +280,21 @@ export class Running implements Attempt {
   }
 
   private resume(): Methods {
-    return (this.methods ??= new Methods(this, this.port.operations?.() ?? this.resumeState()));
+    return (this.methods ??= new Methods(
+      new Replay(this, this.port.operations?.() ?? this.resumeState(), this.port.isFake ?? false),
+    ));
+  }
+
+  get transcript(): Transcript {
+    return (this.ownTranscript ??= new Transcript(
+      (bytes) => this.emit(bytes),
+      this.job["checkpoints"] ? resumedPreludeBytes : newPreludeBytes,
+    ));
+  }
+
+  /** renew is called when the earlier attempts no longer count toward maxAttempts. */
+  renew(): void {
+    Object.assign(this.run, { charged: 0, lastAttempt: this.run.maxAttempts === 1 });
   }
 
   resumeState(): ResumeState {
@@ -284,10 +307,10 @@ export class Running implements Attempt {
    * settle is called when a handler that `resumes` has ended. It waits for the steps that are still running, and
    * throws if the attempt's outcome is not the handler's own.
    */
-  async settle(threw: boolean): Promise<void> {
-    await this.methods?.close(threw);
+  async settle(failure?: Failure): Promise<void> {
+    await this.methods?.replay.close(failure);
     if (this.state?.close()) this.state.whyClosed();
-    if (!threw) this.state?.children.checkAwaited();
+    if (!failure) this.state?.children.checkAwaited();
   }
 
   private clamped(fraction: number): number {
@@ -383,8 +406,17 @@ export class Running implements Attempt {
   }
 
   private send(bytes: Uint8Array): void {
+    if (!bytes.length) return;
+    const step = this.methods?.replay.enclosing;
+    if (!step) return this.transcript.write(bytes);
+    recordOutput(step, textOf(bytes));
+    this.emit(bytes);
+  }
+
+  private emit(bytes: Uint8Array): void {
+    if (this.over) return;
     this.written += bytes.length;
-    if (bytes.length) this.port.write(bytes, this.intervalMs);
+    this.port.write(bytes, this.intervalMs);
   }
 
   /** checkOutput throws if the handler has returned although a part of its output is not stored. */
@@ -431,8 +463,8 @@ export class Running implements Attempt {
     if (reason === "LOST_CLAIM" || reason === "TIMED_OUT") {
       this.isLost = true;
       this.state?.calls.end(this.stopped);
-      this.methods?.lose();
     }
+    this.methods?.replay.stop();
     this.wake();
   }
 

@@ -14,7 +14,7 @@ import { Calls } from "./calls.js";
 import { Claims, timedOut, type Claim, type HeartbeatAnswer } from "./claims.js";
 import { IdleWatch } from "./idle.js";
 import { rejectionLine, timeoutLine } from "./lines.js";
-import type { Assigned, ClaimedJob, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
+import type { Assigned, ClaimedJob, Config, Outcome, Status, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
 import type { Registered } from "./register.js";
@@ -177,9 +177,11 @@ export class WorkerSession {
     if (this.claims.held.has(fence)) this.sender.progress(fence, fraction, message);
   }
 
-  /** status acts on what the cluster has told the main thread about a claim. It does not extend the lease. */
-  status(fence: string, status: "LOST" | "CANCELLED"): void {
-    this.claims.status(fence, "CLAIM_STATUS_" + status, -Infinity);
+  /** status acts on what the main thread has learned about a claim. It does not extend the lease. */
+  status(fence: string, status: Status): void {
+    const claim = this.claims.held.get(fence);
+    if (claim && status === "DRAINING") this.claims.stop(claim, status);
+    else this.claims.status(fence, "CLAIM_STATUS_" + status, -Infinity);
   }
 
   private end(why: unknown): void {

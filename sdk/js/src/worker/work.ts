@@ -29,7 +29,16 @@ const finishRequest = new Message({
   next: [8, new Message({ lane: [1, "int32"] })],
   rest: [9, new Message({ offset: [1, "uint64"], data: [2, "bytes"] })],
   cost: [10, "int64"],
-  suspend: [11, new Message({ signal: [1, "string"], timeoutMs: [2, "int64"] })],
+  suspend: [
+    11,
+    new Message({
+      signal: [1, "string"],
+      timeoutMs: [2, "int64"],
+      waits: [3, "uint64", "list"],
+      skipped: [4, "uint64", "list"],
+      busyMs: [5, "int64"],
+    }),
+  ],
 });
 const outputPart = new Message({
   fence: [1, "uint64"],
@@ -135,6 +144,7 @@ const job = new Message({
   checkpoints: [48, "int32"],
   checkpointOwner: [49, "uint64"],
   children: [50, new Message({ unfinished: [2, "uint64"] })],
+  replayRecords: [55, "int32"],
 });
 
 export function jobOf(claimed: ClaimedJob): Json {

@@ -143,15 +143,29 @@ export class ChildJobs {
     return undefined;
   }
 
-  /** waitFor returns the outcomes. Results are decoded only if the caller will use them. */
-  async waitFor(children: ChildHandle[], anyOutcome: boolean): Promise<Prerequisite[]> {
-    const unread = [...new Set(children.map(({ id }) => id))].filter((id) => !this.finished.has(id)),
-      counts = this.running.job["children"] as { unfinished?: string } | undefined;
+  /** markAwaited counts the children as awaited, even if their wait loses a race. */
+  markAwaited(names: string[]): void {
+    for (const name of names) this.awaited.add(name);
+  }
+
+  /** haveEnded evaluates a wait for a cluster that does not do so itself. */
+  haveEnded(ids: string[]): Promise<boolean> {
+    const counts = this.running.job["children"] as { unfinished?: string } | undefined;
     // Results can be large, so they are not read while a child is likely to be unfinished.
-    if (Number(counts?.unfinished ?? 0) > 0 || children.some(({ name }) => this.added.has(name)))
-      await this.read(unread, false);
-    await this.read(unread, true);
-    for (const { name } of children) this.awaited.add(name);
+    return this.read(ids, !Number(counts?.unfinished ?? 0) && !this.added.size);
+  }
+
+  /**
+   * outcomes reads the children of a wait that is over. It returns undefined if one has been repaired since, so that
+   * the wait is resent. Results are decoded only if the caller will use them.
+   */
+  async outcomes(
+    children: ChildHandle[],
+    anyOutcome: boolean,
+    isResent: boolean,
+  ): Promise<Prerequisite[] | undefined> {
+    const ids = children.map(({ id }) => id);
+    if (!(await this.read(ids, true))) return isResent ? this.suspend() : undefined;
     const missing = children.find(({ id }) => !this.finished.has(id));
     if (missing)
       throw new FairlaneError(
@@ -167,9 +181,10 @@ export class ChildJobs {
     );
   }
 
-  /** read suspends the job at the first unfinished child. */
-  private async read(ids: string[], results: boolean): Promise<void> {
-    const { id } = this.running.run;
+  /** read returns false at the first unfinished child. */
+  private async read(all: string[], results: boolean): Promise<boolean> {
+    const { id } = this.running.run,
+      ids = [...new Set(all)].filter((child) => !this.finished.has(child));
     for (let at = 0; at < ids.length; at += maxJobs) {
       const childIds = ids.slice(at, at + maxJobs);
       for (let afterId: unknown = "0"; afterId;) {
@@ -177,12 +192,13 @@ export class ChildJobs {
           page = await this.calls.call("DependencyService/ListPrerequisites", request);
         for (const job of (page["jobs"] as Json[] | undefined) ?? []) {
           if (job["redacted"]) await this.unreadable(job["id"] as string);
-          if (!isFinal(stateOf(job["state"]))) this.suspend();
+          if (!isFinal(stateOf(job["state"]))) return false;
           if (results) this.finished.set((job["origin"] ?? job["id"]) as string, job);
         }
         afterId = page["nextAfterId"];
       }
     }
+    return true;
   }
 
   /** The holder of the parent's claim can read every child, so a redacted one means that the claim is lost. */

@@ -4,6 +4,7 @@ import type { Middleware } from "../../middleware.js";
 import type { Payloads } from "../../payloads.js";
 import { onAbort } from "../../time.js";
 import type { Json } from "../../wire.js";
+import type { Status } from "../messages.js";
 import type { Running } from "../run.js";
 
 /** Backend is the cluster, or a fake of it, as one attempt's checkpoints need it. */
@@ -14,8 +15,10 @@ export interface Backend {
   leaseMs: number;
   /** call resends a request until it is answered or the signal aborts. */
   call(method: string, request: Json, signal: AbortSignal): Promise<Json>;
-  /** stop makes the worker stop the handler, as if a heartbeat had returned this status. */
-  stop(status: "LOST" | "CANCELLED"): void;
+  /** stop makes the worker stop the handler. */
+  stop(status: Status): void;
+  /** isDraining reports whether a graceful shutdown has begun. */
+  isDraining?(): boolean;
 }
 
 export const isQuota = (error: unknown): boolean =>
@@ -58,7 +61,7 @@ export class ClaimCalls {
   }
 
   /** stop returns once the handler has been told. Only the worker knows whether a lost claim has timed out. */
-  async stop(status: "LOST" | "CANCELLED"): Promise<void> {
+  async stop(status: Status): Promise<void> {
     this.backend.stop(status);
     await new Promise<void>((resolve) => {
       onAbort(this.running.signal(), resolve);

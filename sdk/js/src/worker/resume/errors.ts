@@ -5,10 +5,20 @@ import { isError } from "../../values.js";
 // These errors are recognized by their fields, because a program can hold two copies of this package, and
 // middleware sees a copy of the error of a handler thread.
 
-/** Wait is what a suspended job waits for: a signal, or else its children. */
+/** Wait is what a suspended job waits for: a signal, the end of a sleep, or else its children. */
 export interface Wait {
   signal?: string;
+  sleep?: string;
   timeoutMs?: number;
+}
+
+/** Suspend is the message of worker.proto. */
+export interface Suspend {
+  signal?: string;
+  timeoutMs?: number;
+  waits?: number[];
+  skipped?: number[];
+  busyMs?: number;
 }
 
 /**
@@ -23,12 +33,13 @@ export class Suspended extends Error {
 
   override readonly name = "Suspended";
   readonly reason = "SUSPENDED";
-  /** The signal that the job waits for, or undefined if it waits for its children. */
+  /** The signal that the job waits for, or undefined if it sleeps or waits for its children. */
   readonly signal: string | undefined;
 
-  constructor(signal?: string) {
-    const what =
-      signal === undefined ? "its children have ended" : `it gets the signal ${JSON.stringify(signal)}`;
+  constructor(signal?: string, sleep?: string) {
+    const other =
+        sleep === undefined ? "its children have ended" : `its sleep ${JSON.stringify(sleep)} has ended`,
+      what = signal === undefined ? other : `it gets the signal ${JSON.stringify(signal)}`;
     super(`the job is suspended until ${what}`);
     this.signal = signal;
   }
@@ -76,7 +87,7 @@ export class SignalTimeout extends FairlaneError {
   }
 }
 
-const repeatable = ["INVALID_ARGUMENT", "TOO_LARGE", "CHECKPOINT_LIMIT", "RESULTS_MISSING"];
+const repeatable = ["INVALID_ARGUMENT", "TOO_LARGE", "CHECKPOINT_LIMIT", "RESULTS_MISSING", "PATH_CHANGED"];
 
 /** markPermanent marks an error that another attempt would meet again, so that uncaught it ends the job. */
 export function markPermanent(error: unknown): unknown {

@@ -1,18 +1,17 @@
-import { AsyncLocalStorage } from "node:async_hooks";
-import { clearTimeout, setTimeout } from "node:timers"; // not the global ones, which Jest's fake timers stop
-import { checkName, decodeValue, encodeBytes, type CheckpointType } from "../../checkpoints.js";
+import { checkName, decodeValue } from "../../checkpoints.js";
 import { copyOptions, draft, validate, within, type Draft } from "../../enqueue.js";
-import { invalid, reasonOf } from "../../errors.js";
+import { invalid } from "../../errors.js";
 import { idOf } from "../../ids.js";
-import { describeLoss, encode } from "../../json.js";
 import { checkNames } from "../../options.js";
-import type { Prerequisite } from "../../prerequisites.js";
 import type { AnyTask, EnqueueOptions } from "../../task.js";
-import { isBytes, tagOf } from "../../values.js";
+import { tagOf } from "../../values.js";
 import type { Running } from "../run.js";
-import { ChildFailed, markPermanent, misuse, SignalTimeout, Suspended } from "./errors.js";
+import { ChildFailed, misuse, SignalTimeout } from "./errors.js";
+import type { Replay } from "./replay.js";
 import type { Operations } from "./state.js";
 import { forbiddenOptions, type Child } from "./types.js";
+import { encodeValue } from "./values.js";
+import { childrenWait } from "./waits.js";
 
 /** NewChild is an argument of enqueueMany. */
 export interface NewChild {
@@ -23,34 +22,26 @@ export interface NewChild {
 }
 
 const maxTimeoutMs = 30 * 24 * 3_600_000;
-/** settleMs is how long a failure waits for the steps that are still running. */
-const settleMs = 60_000;
-
-/** enclosing is the step whose function is running. */
-const enclosing = new AsyncLocalStorage<Step>();
-
-interface Step {
-  /** A fake cluster runs a child in the context of its parent, so the step can be another attempt's. */
-  of: Methods;
-  interrupted?: unknown;
-}
 
 /**
- * Methods implements a run's ResumeMethods in the handler's thread: it validates, encodes and decodes, and calls the
- * steps' functions. Everything else happens in ResumeState, on the main thread.
+ * Methods implements a run's methods for checkpoints in the handler's thread: it validates, encodes and decodes.
+ * Replay schedules the operations, and ResumeState makes their requests on the main thread.
  */
 export class Methods {
-  private closed = false;
-  private pending = 0;
-  private idle: (() => void) | undefined;
+  private readonly running: Running;
+  private readonly state: Operations;
+  private readonly sleeps = new Set<string>();
+  /** signals has the names, and children the IDs, that a wait has returned in this attempt. */
+  private readonly signals = new Set<string>();
+  private readonly children = new Set<string>();
 
-  constructor(
-    private readonly running: Running,
-    private readonly state: Operations,
-  ) {}
+  constructor(readonly replay: Replay) {
+    this.running = replay.running;
+    this.state = replay.state;
+  }
 
   step(name: string, f: () => unknown): Promise<unknown> {
-    return this.operation(async () => {
+    return this.replay.operation(async (parent) => {
       checkName(name, "step");
       if (typeof f !== "function")
         throw invalid(
@@ -58,49 +49,30 @@ export class Methods {
           `of type ${tagOf(f)}`,
           "pass a function, such as () => call()",
         );
-      const saved = await this.state.beginStep(name);
-      if (saved) return decodeValue("step", saved);
-      let value: Uint8Array, durationMs: number;
-      try {
-        if (this.running.stopped) throw this.running.stopped;
-        const own: Step = { of: this },
-          began = performance.now();
-        let returned: unknown;
-        try {
-          returned = await enclosing.run(own, f);
-        } catch (error) {
-          throw new OwnError(error);
-        }
-        // The function caught a suspension, so its value is not the one that the step should have.
-        if (own.interrupted) throw own.interrupted;
-        durationMs = Math.round(performance.now() - began);
-        value = this.encode("step", name, returned);
-      } catch (error) {
-        await this.state.abandonStep(name);
-        throw error;
-      }
-      await this.state.endStep(name, value, durationMs);
-      return decodeValue("step", value);
+      return await this.replay.steps.call(name, f, parent);
     });
   }
 
   save(name: string, value: unknown): Promise<void> {
-    return this.operation(async () => {
+    return this.request(async () => {
       checkName(name, "cursor");
-      await this.state.save(name, this.encode("cursor", name, value));
+      await this.state.save(name, encodeValue(this.running, "cursor", name, value).value);
     }, true);
   }
 
   load(name: string, fallback: unknown): Promise<unknown> {
-    return this.operation(async () => {
+    return this.request(async () => {
       checkName(name, "cursor");
-      const saved = await this.state.load(name);
-      return saved ? decodeValue("cursor", saved) : fallback;
+      const saved = await this.state.load(name),
+        { records } = this.replay;
+      if (saved?.order) await this.replay.loaded();
+      records.cursorOrder = Math.max(records.cursorOrder, saved?.order ?? 0);
+      return saved ? decodeValue("cursor", saved.value) : fallback;
     }, true);
   }
 
   enqueueMany(children: readonly NewChild[]): Promise<Child[]> {
-    return this.operation(async () => {
+    return this.request(async () => {
       if (tagOf(children) !== "Array")
         throw invalid("children", "not an array", "expected [{ name, task, args, options }]");
       // The arguments are encoded before the caller can change them. An error counts only for a new child.
@@ -127,7 +99,7 @@ export class Methods {
   }
 
   waitFor(children: readonly Child[], options: { when?: string } = {}): Promise<unknown[]> {
-    return this.operation(async () => {
+    return this.replay.operation(async (parent) => {
       checkNames(options, ["when"]);
       const { when = "succeeded" } = options;
       if (when !== "succeeded" && when !== "ended")
@@ -135,7 +107,17 @@ export class Methods {
       if (tagOf(children) !== "Array")
         throw invalid("children", "not an array", "expected run.waitFor([child])");
       const handles = Array.from(children, handleOf),
-        outcomes: Prerequisite[] = await this.state.waitFor(handles, when === "ended");
+        ids = handles.map(({ id }) => id),
+        read = async (isResent = false) => await this.state.readChildren(handles, when === "ended", isResent),
+        { order, waits } = this.replay;
+      const [, known] = await Promise.all([
+        this.state.awaitChildren(handles.map(({ name }) => name)),
+        ids.every((id) => this.children.has(id))
+          ? order.deliver(0, undefined, read)
+          : waits.call(childrenWait(ids), parent, read),
+      ]);
+      const outcomes = known ?? (await waits.callAgain(childrenWait(ids), parent, () => read(true)))!;
+      for (const id of ids) this.children.add(id);
       if (when === "ended") return outcomes;
       const at = outcomes.findIndex(({ state }) => state !== "succeeded"),
         failed = outcomes[at];
@@ -145,69 +127,70 @@ export class Methods {
   }
 
   waitForSignal(name: string, options: { timeoutMs?: number } = {}): Promise<unknown> {
-    return this.operation(async () => {
+    return this.replay.operation(async (parent) => {
       checkName(name, "signal");
       checkNames(options, ["timeoutMs"]);
       const { timeoutMs } = options;
       if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs <= maxTimeoutMs))
         throw invalid("timeoutMs", String(timeoutMs), `expected 1 to ${maxTimeoutMs} (30 days)`);
-      const value = await this.state.waitForSignal(name, Math.ceil(timeoutMs));
+      const wait = { name: `signal:${name}`, timeoutMs: Math.ceil(timeoutMs) },
+        value = await this.replay.waits.call(wait, parent, () =>
+          this.replay.essential(this.readSignal(name)),
+        );
       if (!value) throw new SignalTimeout(name);
       return decodeValue("signal", value);
     });
   }
 
-  /** close is called when the handler has ended. With `wait`, it lets the running steps finish and save. */
-  async close(wait: boolean): Promise<void> {
-    this.closed = true;
-    const suspended = await this.state.close();
-    if (!this.pending || !(wait || suspended) || this.running.isLost) return;
-    let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((resolve) => {
-      this.idle = resolve;
-      if (!suspended) timer = setTimeout(resolve, settleMs);
-    });
-    clearTimeout(timer);
-  }
-
-  /** lose ends the wait of `close`, because nothing more can be saved. */
-  lose(): void {
-    this.idle?.();
-  }
-
-  /** operation runs one method. A step that outlives the handler can still use cursors. */
-  private async operation<T>(work: () => Promise<T>, isCursor = false): Promise<T> {
-    const store = enclosing.getStore(),
-      step = store?.of === this ? store : undefined;
-    this.pending++;
-    try {
-      if (this.closed && !(isCursor && step)) throw await this.state.whyClosed();
-      return await work();
-    } catch (error) {
-      const isOwn = error instanceof OwnError,
-        thrown = isOwn ? error.thrown : error;
-      if (step && thrown instanceof Suspended) step.interrupted = thrown;
-      if (isOwn) throw thrown;
-      // An error from the main thread is a copy, but a handler compares it with the signal's reason.
-      const { stopped } = this.running;
-      throw stopped && reasonOf(error) === stopped.reason ? stopped : markPermanent(error);
-    } finally {
-      if (--this.pending === 0) this.idle?.();
-    }
-  }
-
-  private encode(type: CheckpointType, name: string, value: unknown): Uint8Array {
-    if (isBytes(value)) return encodeBytes(value);
-    if (value === undefined) return new Uint8Array();
-    const { running } = this;
-    try {
-      const text = encode(value, "result", (loss) => running.warn(...describeLoss(running.run.kind, loss)));
-      return new TextEncoder().encode(text);
-    } catch (error) {
-      throw misuse(
-        `the value of ${type} ${JSON.stringify(name)} cannot be saved: ${(error as Error).message}`,
+  private async readSignal(name: string): Promise<Uint8Array | undefined> {
+    const { records, order } = this.replay,
+      value = await this.state.readSignal(name),
+      signal = `the signal ${JSON.stringify(name)} of job ${this.running.run.id}`;
+    if (!value) return undefined;
+    if (records.hasRetried)
+      await this.state.checkPath({ signal: name, skipped: records.skipped(), last: order.last });
+    const { missing } = records;
+    if (missing)
+      this.warn(
+        "path",
+        `${signal} is delivered although the handler has not called ${JSON.stringify(missing.name)} as it did in an ` +
+          "earlier attempt, so it may have taken another path. Make decisions inside steps",
       );
-    }
+    if (this.signals.has(name))
+      this.warn(
+        "signal",
+        `${signal} has satisfied a second wait with the same value. If each wait needs its own signal, number the names`,
+      );
+    this.signals.add(name);
+    return value;
+  }
+
+  sleep(name: string, ms: number): Promise<void> {
+    return this.replay.operation(async (parent) => {
+      checkName(name, "sleep");
+      if (typeof ms !== "number" || !(ms <= maxTimeoutMs))
+        throw invalid(
+          `the duration of sleep ${name}`,
+          String(ms),
+          `expected at most ${maxTimeoutMs} ms (30 days)`,
+        );
+      if (this.sleeps.has(name))
+        throw misuse(
+          `the sleep ${JSON.stringify(name)} is used twice in one attempt. Give each sleep its own name, for ` +
+            "example with the index of a loop",
+        );
+      this.sleeps.add(name);
+      const wait = { name: `sleep:${name}`, timeoutMs: Math.max(Math.ceil(ms), 1) };
+      if (ms <= 0) await this.replay.loaded();
+      // A sleep until a fixed time is negative in a replay, but it keeps its place in a race.
+      if (ms > 0 || this.replay.records.get("wait", wait.name))
+        await this.replay.waits.call(wait, parent, () => {});
+    });
+  }
+
+  /** request runs an operation that has no place in the order of outcomes. */
+  private request<T>(work: () => Promise<T>, isCursor = false): Promise<T> {
+    return this.replay.operation(() => this.replay.order.request(work), isCursor);
   }
 
   private readonly warn = (cause: string, message: string): void => this.running.warn(cause, message);
@@ -231,11 +214,6 @@ export class Methods {
       throw within(`child ${JSON.stringify(name)}`, error);
     }
   }
-}
-
-/** OwnError carries what a step's function threw, which must reach the handler unchanged. */
-class OwnError {
-  constructor(readonly thrown: unknown) {}
 }
 
 function identify(child: NewChild): { name: string; kind: string; result?: "bytes" } {

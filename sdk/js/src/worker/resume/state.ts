@@ -1,36 +1,37 @@
-import {
-  checkValueSize,
-  inlineBytes,
-  readCheckpoints,
-  typeOf,
-  wireType,
-  type Stored,
-} from "../../checkpoints.js";
-import { FairlaneError, reasonOf } from "../../errors.js";
+import { readCheckpoints, typeOf, wireType, type Stored } from "../../checkpoints.js";
+import { FairlaneError } from "../../errors.js";
 import type { Prerequisite } from "../../prerequisites.js";
-import { jitter, sleep } from "../../time.js";
-import { fromBase64, toBase64 } from "../../wire.js";
+import { fromBase64 } from "../../wire.js";
 import type { Running } from "../run.js";
 import { ChildJobs, type ChildHandle, type ChildMessage } from "./children.js";
-import { ClaimCalls, isQuota, type Backend } from "./claim.js";
-import { attemptOver, misuse, Suspended, type Wait } from "./errors.js";
+import { ClaimCalls, type Backend } from "./claim.js";
+import { attemptOver, Suspended, type Suspend, type Wait } from "./errors.js";
+import { recordOf, type Recorded, type RecordType } from "./records.js";
+import { Saves, type NewOutcome, type NewWait, type SaveResponse, type WaitStatus } from "./saves.js";
+import { splitWaitName } from "./waits.js";
 
-/** quotaMs is how long a save is resent while a quota rejects it. */
-const quotaMs = 60_000;
+const maxEchoed = 1000;
 
 export const operationNames = [
+  "records",
+  "openRecord",
   "beginStep",
-  "endStep",
-  "abandonStep",
+  "saveOutcome",
+  "reportEchoed",
+  "forget",
+  "checkPath",
   "save",
   "load",
   "reserveChildren",
   "enqueueChildren",
   "releaseChildren",
-  "waitFor",
-  "waitForSignal",
+  "awaitChildren",
+  "readChildren",
+  "readSignal",
+  "sendWaits",
+  "suspend",
+  "release",
   "close",
-  "whyClosed",
 ] as const;
 
 /** Operations take and return only what can be passed between threads. */
@@ -40,32 +41,30 @@ export type Operations = {
   ) => ReturnType<ResumeState[K]> | Promise<Awaited<ReturnType<ResumeState[K]>>>;
 };
 
-type Valued = "step" | "cursor" | "signal";
-
 /**
  * ResumeState has the checkpoints of one attempt, and its suspension. It lives on the main thread, which has the
  * client with its codec and store. It is created when the handler first needs it.
  */
 export class ResumeState {
-  /** wait is set once the attempt is suspended. */
+  /** wait and suspension are set once the attempt is suspended. The first is for people, the second for the cluster. */
   wait: Wait | undefined;
-  /** sequence is the number of the latest save. */
-  sequence = 0;
+  suspension: Suspend | undefined;
+  /** isReleased is true if a shutdown has stopped the handler between steps. */
+  isReleased = false;
   readonly calls: ClaimCalls;
+  readonly saves: Saves;
   readonly children: ChildJobs;
-  private readonly stored: Record<Valued, Map<string, Stored>> = {
+  private readonly stored: Record<RecordType | "cursor" | "signal", Map<string, Stored>> = {
     step: new Map(),
+    error: new Map(),
+    wait: new Map(),
     cursor: new Map(),
     signal: new Map(),
   };
   /** cursors has this attempt's committed saves. */
   private readonly cursors = new Map<string, { sequence: number; value: Uint8Array }>();
-  /** steps has the names that are running or have been completed in this attempt. */
-  private readonly steps = new Set<string>();
   private loading: Promise<void> | undefined;
-  private confirming: Promise<void> | undefined;
-  /** confirmedAt is when the latest successful save was sent. */
-  private confirmedAt = -Infinity;
+  private hasErrors = false;
   private closed = false;
 
   constructor(
@@ -73,53 +72,81 @@ export class ResumeState {
     private readonly backend: Backend,
   ) {
     this.calls = new ClaimCalls(running, backend);
-    this.children = new ChildJobs(running, backend, this.calls, () => this.suspend({}));
+    this.saves = new Saves(running, backend, this.calls);
+    this.children = new ChildJobs(running, backend, this.calls, () => {
+      this.suspend({}, {});
+      return this.whyClosed();
+    });
   }
 
-  /** beginStep returns the saved value. Otherwise the caller must run the step, and end or abandon it. */
-  async beginStep(name: string): Promise<Uint8Array | undefined> {
+  async records(): Promise<Recorded[]> {
+    await this.loaded();
+    const { step, error, wait } = this.stored;
+    return [...step.values(), ...error.values(), ...wait.values()].map(recordOf);
+  }
+
+  async openRecord(
+    type: RecordType,
+    name: string,
+    withValue = true,
+  ): Promise<{ value: Uint8Array; output: Uint8Array }> {
+    const { value, output } = this.stored[type].get(name)!;
+    return { value: await this.open(withValue ? value : ""), output: await this.open(output) };
+  }
+
+  /** beginStep is called just before a step's function. */
+  async beginStep(): Promise<{ draining: boolean }> {
     this.checkActive();
-    if (this.steps.has(name))
-      throw misuse(
-        `the step ${JSON.stringify(name)} is used twice in one attempt. Give each step its own name, for ` +
-          "example with the index of a loop",
-      );
-    this.steps.add(name);
-    try {
-      await this.loaded();
-      const saved = this.stored.step.get(name);
-      if (saved) return await this.open(saved);
-      await this.confirmClaim();
-      return undefined;
-    } catch (error) {
-      this.abandonStep(name);
-      throw error;
-    }
+    await this.saves.confirmClaim();
+    return { draining: this.backend.isDraining?.() ?? false };
   }
 
-  async endStep(name: string, value: Uint8Array, durationMs: number): Promise<void> {
-    try {
-      await this.store("step", name, value, ++this.sequence, durationMs);
-    } catch (error) {
-      this.abandonStep(name);
-      throw error;
-    }
+  /** saveOutcome also polls these waits. `output` is undefined if it was too large to keep. */
+  async saveOutcome(
+    outcome: NewOutcome,
+    output: Uint8Array | undefined,
+    waits: NewWait[],
+  ): Promise<SaveResponse> {
+    const { type, name, value, durationMs } = outcome,
+      { saves } = this;
+    if (!saves.replays)
+      return type === "step"
+        ? await saves.store({ type, name, value, durationMs })
+        : { order: 0, holdMs: 0, waits: [] };
+    this.hasErrors ||= type === "error";
+    return await saves.store({ ...outcome, output: await saves.sealOutput(name, output) }, waits);
   }
 
-  abandonStep(name: string): void {
-    this.steps.delete(name);
+  async reportEchoed(names: string[]): Promise<void> {
+    for (let at = 0; this.saves.replays && at < names.length; at += maxEchoed)
+      await this.saves.send({ echoed: names.slice(at, at + maxEchoed) });
+  }
+
+  /** forget never throws, because the handler's own error is the outcome. The next failure tries again. */
+  async forget(raised: number[]): Promise<void> {
+    if (!this.hasErrors) return;
+    this.hasErrors = false;
+    await this.saves.send({ forget: { raised } }).catch(() => {});
+  }
+
+  async checkPath(checkPath: { signal: string; skipped: number[]; last: number }): Promise<void> {
+    await this.saves.send({ checkPath });
   }
 
   async save(name: string, value: Uint8Array): Promise<void> {
-    const sequence = ++this.sequence; // before the codec and the store, which can reorder saves
-    await this.store("cursor", name, value, sequence);
+    const saving = this.saves.store({ type: "cursor", name, value }),
+      { sequence } = this.saves;
+    await saving;
     if (sequence > (this.cursors.get(name)?.sequence ?? 0)) this.cursors.set(name, { sequence, value });
   }
 
-  async load(name: string): Promise<Uint8Array | undefined> {
+  /** load returns a cursor, with its order if an earlier attempt saved it. */
+  async load(name: string): Promise<{ value: Uint8Array; order?: number } | undefined> {
     await this.loaded();
-    const saved = this.stored.cursor.get(name);
-    return this.cursors.get(name)?.value.slice() ?? (saved && (await this.open(saved)));
+    const own = this.cursors.get(name),
+      saved = this.stored.cursor.get(name);
+    if (own) return { value: own.value.slice() };
+    return saved && { value: await this.open(saved.value), order: Number(saved.order ?? 0) };
   }
 
   /** reserveChildren returns the ID of each child that need not be sent. */
@@ -137,30 +164,72 @@ export class ResumeState {
     this.children.release(names);
   }
 
-  async waitFor(children: ChildHandle[], anyOutcome: boolean): Promise<Prerequisite[]> {
-    this.checkActive();
-    return await this.children.waitFor(children, anyOutcome);
+  awaitChildren(names: string[]): void {
+    this.children.markAwaited(names);
   }
 
-  /** waitForSignal returns undefined after a timeout. */
-  async waitForSignal(name: string, timeoutMs: number): Promise<Uint8Array | undefined> {
-    this.checkActive();
-    await this.loaded();
+  readChildren(
+    children: ChildHandle[],
+    anyOutcome: boolean,
+    isResent: boolean,
+  ): Promise<Prerequisite[] | undefined> {
+    return this.children.outcomes(children, anyOutcome, isResent);
+  }
+
+  /** readSignal returns the value for a wait that is over, or undefined after a timeout. */
+  async readSignal(name: string): Promise<Uint8Array | undefined> {
+    const signal = await this.findSignal(name);
+    return !signal || signal.timedOut ? undefined : await this.open(signal.value);
+  }
+
+  private async findSignal(name: string): Promise<Stored | undefined> {
     // The signal may have arrived since the claim.
     if (!this.stored.signal.has(name)) await this.read({ type: wireType("signal"), name });
-    const signal = this.stored.signal.get(name) ?? this.suspend({ signal: name, timeoutMs });
-    return signal.timedOut ? undefined : await this.open(signal);
+    return this.stored.signal.get(name);
+  }
+
+  /** sendWaits begins or polls waits. */
+  async sendWaits(waits: NewWait[]): Promise<SaveResponse> {
+    if (this.saves.replays === undefined) await this.saves.confirmClaim();
+    if (this.saves.replays) return await this.saves.sendPatiently({ waits });
+    return { order: 0, holdMs: 0, waits: await Promise.all(waits.map((wait) => this.evaluate(wait))) };
+  }
+
+  /** evaluate returns the status of a wait in a cluster that does not record waits. */
+  private async evaluate({ name, children }: NewWait): Promise<WaitStatus> {
+    const [type, own] = splitWaitName(name);
+    if (type === "sleep")
+      throw new FairlaneError(
+        "CLUSTER_TOO_OLD",
+        "run.sleep needs format version 10. Upgrade every node of the cluster",
+      );
+    const isOver = Boolean(await (children ? this.children.haveEnded(children) : this.findSignal(own)));
+    return { isOver, number: 0, order: 0, after: 0, remainingMs: 0 };
+  }
+
+  /** suspend records the first suspension, unless the handler has already ended with another outcome. */
+  suspend(wait: Wait, suspension: Suspend): void {
+    if (this.closed || this.wait) return;
+    this.wait = wait;
+    this.suspension = suspension;
+  }
+
+  /** release stops the handler as at the end of a shutdown's grace period. */
+  release(): Promise<void> {
+    this.isReleased = true;
+    return this.calls.stop("DRAINING");
   }
 
   /** close is called when the handler has ended, and reports whether the attempt is suspended. */
-  close(): boolean {
+  close(busyMs?: number): boolean {
     this.closed = true;
+    if (busyMs && this.suspension?.waits) this.suspension.busyMs = busyMs;
     return this.wait !== undefined;
   }
 
   /** whyClosed throws the error for a call after the handler has ended. */
   whyClosed(): never {
-    if (this.wait) throw new Suspended(this.wait.signal);
+    if (this.wait) throw new Suspended(this.wait.signal, this.wait.sleep);
     throw attemptOver();
   }
 
@@ -169,22 +238,18 @@ export class ResumeState {
     if (this.running.stopped) throw this.running.stopped;
   }
 
-  /** suspend records the first wait, unless the handler has already ended with another outcome. */
-  private suspend(wait: Wait): never {
-    if (!this.closed) this.wait ??= wait;
-    this.whyClosed();
-  }
-
   private loaded(): Promise<void> {
-    return (this.loading ??= this.running.job["checkpoints"]
-      ? this.read({}).catch((error: unknown) => {
-          this.loading = undefined;
-          throw error;
-        })
-      : Promise.resolve());
+    const { checkpoints, replayRecords } = this.running.job;
+    return (this.loading ??=
+      checkpoints || replayRecords
+        ? this.read(replayRecords ? { replay: true } : {}).catch((error: unknown) => {
+            this.loading = undefined;
+            throw error;
+          })
+        : Promise.resolve());
   }
 
-  private async read(selection: { type?: string; name?: string }): Promise<void> {
+  private async read(selection: { type?: string; name?: string; replay?: true }): Promise<void> {
     const { run, fence } = this.running,
       request = { id: run.id, fence, values: true, ...selection };
     const all = await readCheckpoints((page) =>
@@ -192,62 +257,14 @@ export class ResumeState {
     );
     for (const one of all) {
       const type = typeOf(one);
+      this.saves.count(one);
+      this.hasErrors ||= one.type === wireType("error");
       if (type === "child") this.children.stored.set(one.name, one);
       else this.stored[type]?.set(one.name, one); // a newer cluster can have other types
     }
   }
 
-  private open({ value = "" }: Stored): Promise<Uint8Array> {
-    return this.backend.payloads.openResult(fromBase64(value));
+  private async open(sealed: string | undefined): Promise<Uint8Array> {
+    return sealed ? await this.backend.payloads.openResult(fromBase64(sealed)) : new Uint8Array();
   }
-
-  /**
-   * confirmClaim keeps a worker that was frozen from repeating a step that another attempt has saved. It checks a
-   * second time, because the worker can also freeze during the request.
-   */
-  private async confirmClaim(): Promise<void> {
-    const isRecent = () => performance.now() - this.confirmedAt < this.backend.leaseMs / 3;
-    for (let tries = 0; tries < 2 && !isRecent(); tries++)
-      await (this.confirming ??= this.send({ startsStep: true }, ++this.sequence).finally(
-        () => (this.confirming = undefined),
-      ));
-  }
-
-  private async store(
-    type: Valued,
-    name: string,
-    value: Uint8Array,
-    sequence: number,
-    durationMs?: number,
-  ): Promise<void> {
-    const sealed = await this.backend.payloads.sealResult(value, inlineBytes);
-    checkValueSize(`${type} ${JSON.stringify(name)}`, sealed.length);
-    const checkpoint = { type: wireType(type), name, value: toBase64(sealed), durationMs };
-    const until = performance.now() + quotaMs;
-    for (let pause = 100; ; pause = Math.min(2 * pause, 5000)) {
-      try {
-        return await this.send({ checkpoints: [checkpoint] }, sequence);
-      } catch (error) {
-        if (isQuota(error) && performance.now() < until) await sleep(jitter(pause), this.calls.signal);
-        else throw error === this.running.stopped ? error : notSaved(type, name, error);
-      }
-    }
-  }
-
-  private async send(fields: object, sequence: number): Promise<void> {
-    const sent = performance.now(),
-      request = { ...this.calls.claim, ...fields, sequence, cost: this.running.cost };
-    const { cancelled } = await this.calls.call("ResumeService/SaveCheckpoints", request);
-    this.confirmedAt = Math.max(this.confirmedAt, sent);
-    if (cancelled) await this.calls.stop("CANCELLED");
-  }
-}
-
-function notSaved(type: string, name: string, error: unknown): unknown {
-  if (!reasonOf(error)) return error;
-  const { reason, message, code, metadata } = error as FairlaneError;
-  return new FairlaneError(reason, `${type} ${JSON.stringify(name)} was not saved: ${message}`, {
-    code,
-    metadata,
-  });
 }

@@ -1,9 +1,18 @@
 import type { Prerequisite } from "../../prerequisites.js";
-import type { AnyTask, AsJSON, EnqueueOptions, Input, InputOf, Task } from "../../task.js";
+import type { AnyTask, EnqueueOptions, Input, InputOf, Task } from "../../task.js";
 import type { Run } from "../run.js";
 
+/** The run that a worker passes to a handler. It adds to ResumableRun, which applications can implement themselves. */
+export interface DurableRun extends ResumableRun {
+  /**
+   * Waits for `ms`, which is at most 30 days, without holding a slot: it suspends the job by throwing Suspended. A
+   * later attempt keeps the deadline, and does not sleep again. It returns immediately if `ms` is 0 or less.
+   */
+  sleep(name: string, ms: number): Promise<void>;
+}
+
 /**
- * The run that a worker passes to a handler: a `Run` with checkpoints. A handler that uses them runs again from
+ * A `Run` with checkpoints. A handler that uses them runs again from
  * the top after a failure or a wait, and skips what it has saved. See docs/features/resumable-jobs.md.
  */
 export interface ResumableRun extends Run, ResumeMethods {
@@ -15,7 +24,9 @@ export interface ResumableRun extends Run, ResumeMethods {
 export interface ResumeMethods {
   /**
    * Returns the step's saved value, or calls `f` and saves what it returns. It resolves after the commit, with the
-   * decoded value also in the first attempt. An error of `f` is not saved. Steps can run concurrently.
+   * decoded value also in the first attempt. The getters of class instances are saved too, but not their methods.
+   * A resumed handler gets the same errors and output, and concurrent steps complete in the same order. See
+   * docs/features/replay.md for when a failed step runs again.
    */
   step<T>(name: string, f: () => T): Promise<Saved<Awaited<T>>>;
   /** Returns an idempotency key for a step's external calls. It is the same in every attempt that shares the step. */
@@ -58,7 +69,23 @@ export interface ResumeMethods {
 }
 
 /** Saved is the type of a value after it has been saved and read. For example, a Date becomes a string. */
-export type Saved<T> = unknown extends T ? T : T extends Uint8Array ? Uint8Array : AsJSON<T>;
+export type Saved<T> = unknown extends T ? T : T extends Uint8Array ? Uint8Array : AsSaved<T>;
+
+/** AsSaved is like AsJSON, but it expands arrays lazily, so that it also works for recursive types. */
+type AsSaved<T> = T extends { toJSON(): infer J }
+  ? J
+  : T extends (infer E)[]
+    ? E[] extends T
+      ? AsSaved<E>[]
+      : Fields<T>
+    : T extends readonly (infer E)[]
+      ? readonly E[] extends T
+        ? readonly AsSaved<E>[]
+        : Fields<T>
+      : T extends object
+        ? Fields<T>
+        : T;
+type Fields<T> = { [K in keyof T]: AsSaved<T[K]> };
 
 /** A handle to a child, for `run.waitFor` and for a sibling's option `after`. */
 export interface Child<R = unknown> {
