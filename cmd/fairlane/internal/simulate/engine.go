@@ -85,6 +85,8 @@ type task struct {
 	outcome  *logv1.Finish
 	cost     *int64
 	children []child
+	stepped  bool
+	waits    []*logv1.NewWait
 }
 
 // tasks in the order in which they end.
@@ -246,6 +248,9 @@ func (e *engine) instant() error {
 		if err := e.enqueueChildren(t); err != nil {
 			return err
 		}
+		if err := e.saveProgress(t); err != nil {
+			return err
+		}
 		list = append(list, e.finish(t))
 	}
 	if err := e.apply(list); err != nil {
@@ -345,7 +350,7 @@ func (e *engine) began(r *run) error {
 	if r.cancelled > 0 { // it was already when the window began: all that is known is when its worker let go
 		is.ms = e.letGo(e.numberThen(r.job))
 	}
-	t := &task{run: r, lane: l, ends: e.now + is.ms, outcome: is.outcome, cost: is.cost, children: is.children}
+	t := &task{run: r, lane: l, ends: e.now + is.ms, outcome: is.outcome, cost: is.cost, children: is.children, stepped: is.stepped, waits: is.waits}
 	e.live[r.fence] = t
 	heap.Push(&e.due, t)
 	return nil

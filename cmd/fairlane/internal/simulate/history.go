@@ -62,6 +62,8 @@ type plan struct {
 	letGo int64
 	// children have been enqueued since the last of runs.
 	children []child
+	// stepped: a step has been saved since the last of runs.
+	stepped bool
 }
 
 type planned struct {
@@ -71,6 +73,8 @@ type planned struct {
 	outcome  *logv1.Finish // its outcome alone; nil: success
 	cost     *int64        // as its worker reported; nil: the estimate stands
 	children []child
+	stepped  bool
+	waits    []*logv1.NewWait // for which it suspended the job
 }
 
 // meanKey: an empty queue is the mean over all queues.
@@ -108,7 +112,7 @@ func read(ctx context.Context, path string, mostOrder int) (*history, *observer,
 		Batch: func(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome) error {
 			_, ended := o.observe(m, b, out)
 			for _, r := range ended {
-				h.ran(r)
+				h.ran(r, waitsOf(m, r))
 			}
 			h.gather(m, b, out, o)
 			return ctx.Err()
@@ -142,12 +146,12 @@ func (h *history) planOf(job uint64) *plan {
 }
 
 func (p *plan) add(r planned) {
-	r.children, p.children = p.children, nil
+	r.children, r.stepped, p.children, p.stepped = p.children, p.stepped, nil, false
 	p.runs = append(p.runs, r)
 }
 
 // ran notes a run that ended.
-func (h *history) ran(r *run) {
+func (h *history) ran(r *run, waits []*logv1.NewWait) {
 	p, ms := h.planOf(r.job), r.end-r.start
 	var cost *int64
 	if r.outcome != nil {
@@ -161,7 +165,7 @@ func (h *history) ran(r *run) {
 	case r.how == byLoss:
 		p.add(planned{ms: ms, outcome: failure(&logv1.Failure{Error: "lost", Discard: r.final, RetryAfterMs: proto.Int64(0)})})
 	default:
-		p.add(planned{ms: ms, outcome: outcomeOf(r.outcome), cost: cost})
+		p.add(planned{ms: ms, outcome: outcomeOf(r.outcome), cost: cost, waits: waits})
 		if r.early || r.outcome.GetSnooze().GetLimit() != "" {
 			return // its beginning was not seen, or a service rejected it before it did its work
 		}
@@ -230,6 +234,8 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 			add(step{seal: op.SealBatch.GetJob()})
 		case *logv1.Command_EnqueueChildren:
 			h.noteChildren(o.byFence[op.EnqueueChildren.GetFence()], op.EnqueueChildren, res.GetChildren())
+		case *logv1.Command_SaveCheckpoints:
+			h.noteSteps(o.byFence[op.SaveCheckpoints.GetFence()], op.SaveCheckpoints, res.GetSave())
 		case *logv1.Command_SignalJob:
 			if res.GetSignal().GetStored() {
 				add(signalStep(m, op.SignalJob, res.GetSignal()))

@@ -2,6 +2,7 @@ package simulate
 
 import (
 	"slices"
+	"strconv"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -53,6 +54,72 @@ func (e *engine) enqueueChildren(t *task) error {
 			}
 		}
 		delete(e.signals, one.id)
+	}
+	return nil
+}
+
+// noteSteps keeps for the next planned run that it renewed the job's attempts.
+func (h *history) noteSteps(r *run, s *logv1.SaveCheckpoints, res *logv1.SaveResult) {
+	isStep := func(c *logv1.NewCheckpoint) bool { return c.GetType() == logv1.CheckpointType_CHECKPOINT_TYPE_STEP }
+	if r != nil && res.GetRenewed() && slices.ContainsFunc(s.GetCheckpoints(), isStep) {
+		h.planOf(r.job).stepped = true
+	}
+}
+
+// waitsOf returns the waits for which a run has just suspended its job, with the time that they have left.
+func waitsOf(m *fsm.Machine, r *run) (waits []*logv1.NewWait) {
+	numbers := slices.Sorted(slices.Values(r.outcome.GetSuspend().GetWaits()))
+	if len(numbers) == 0 {
+		return nil
+	}
+	job, _ := m.Job(fsm.JobID(r.job))
+	attempt, children := job.GetAttempt(), 0
+	if job.GetState() == logv1.State_STATE_RUNNING { // it was claimed again in the same entry
+		attempt--
+	}
+	m.Checkpoints(fsm.JobID(r.job), fsm.CheckpointKey{Type: logv1.CheckpointType_CHECKPOINT_TYPE_WAIT}, func(c *logv1.CheckpointRecord, _ bool) bool {
+		// A wait has an older attempt if the job ran again without waiting for it.
+		if _, found := slices.BinarySearch(numbers, c.GetNumber()); found && c.GetAttempt() == attempt {
+			w := &logv1.NewWait{Name: c.GetName(), Children: c.GetChildren()}
+			if children += len(w.Children); len(w.Children) == 0 {
+				w.TimeoutMs = min(max(c.GetDueMs()-r.end, 1), fsm.MaxSignalTimeoutMs)
+			}
+			if children <= fsm.MaxCheckpoints {
+				waits = append(waits, w)
+			}
+		}
+		return len(waits) < fsm.MaxJobsAtOnce
+	})
+	return waits
+}
+
+// saveProgress is for a run that ends now. It saves one step in place of all, and begins the run's waits.
+func (e *engine) saveProgress(t *task) error {
+	suspends := len(t.outcome.GetSuspend().GetWaits()) > 0
+	if !suspends && (!t.stepped || t.outcome == nil) {
+		return nil
+	}
+	s := &logv1.SaveCheckpoints{Session: t.session, Fence: t.fence, Replay: true}
+	if t.stepped {
+		s.Checkpoints = []*logv1.NewCheckpoint{{Type: logv1.CheckpointType_CHECKPOINT_TYPE_STEP, Name: strconv.FormatUint(t.fence, 10)}}
+	}
+	for _, w := range t.waits {
+		now := &logv1.NewWait{Name: w.GetName(), TimeoutMs: w.GetTimeoutMs()}
+		for _, id := range w.GetChildren() {
+			now.Children = append(now.Children, e.numberNow(id))
+		}
+		s.Waits = append(s.Waits, now)
+	}
+	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: s}}})
+	if err != nil || !suspends {
+		return err
+	}
+	suspend := &logv1.Suspend{}
+	for _, w := range results[0].GetSave().GetWaits() {
+		suspend.Waits = append(suspend.Waits, w.GetNumber())
+	}
+	if t.outcome = (&logv1.Finish{Outcome: &logv1.Finish_Suspend{Suspend: suspend}}); len(suspend.Waits) == 0 {
+		t.outcome.Outcome = &logv1.Finish_Snooze{Snooze: &logv1.Snooze{}}
 	}
 	return nil
 }

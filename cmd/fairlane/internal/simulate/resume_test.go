@@ -31,3 +31,29 @@ func TestChildrenAndSignalsAreReplayed(t *testing.T) {
 	got := simulated(t, path, Options{Order: 100, Changes: Changes{WithoutRecorded: true, Workers: []Worker{{Name: "two", Lanes: lanesOf(t, "q:2")}}}})
 	wantStarts(t, "with two slots", got.Simulated, 0, 100, 100, 300, 1000)
 }
+
+// A job saves a step and fails in each of five attempts, sleeps beside a wait for a signal, and then gets that signal.
+func TestRenewalsAndConcurrentWaitsAreReplayed(t *testing.T) {
+	s := newScene(t)
+	session := s.worker("w", "q:1")
+	run := func(ms int64, save *logv1.SaveCheckpoints) {
+		save.Session, save.Fence = session, s.at(ms, claim(session, 0))[0].GetClaim().GetFence()
+		saved := s.at(ms+5, &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: save}})[0].GetSave()
+		end, suspend := failed(session, save.Fence, &logv1.Failure{RetryAfterMs: new(int64)}), &logv1.Suspend{}
+		for _, w := range saved.GetWaits() {
+			suspend.Waits = append(suspend.Waits, w.GetNumber())
+			end.GetFinish().Outcome = &logv1.Finish_Suspend{Suspend: suspend}
+		}
+		s.at(ms+10, end)
+	}
+	s.at(0, enqueue(job("ana", "q")))
+	for i, name := range []string{"a", "b", "c", "d", "e"} {
+		run(int64(10*i), &logv1.SaveCheckpoints{Checkpoints: []*logv1.NewCheckpoint{{Type: logv1.CheckpointType_CHECKPOINT_TYPE_STEP, Name: name}}})
+	}
+	waits := []*logv1.NewWait{{Name: "signal:approved", TimeoutMs: 86_400_000}, {Name: "sleep:remind", TimeoutMs: 445}}
+	run(50, &logv1.SaveCheckpoints{Waits: waits})
+	run(500, &logv1.SaveCheckpoints{Waits: waits[:1]})
+	s.at(1000, &logv1.Command{Op: &logv1.Command_SignalJob{SignalJob: &logv1.SignalJob{Job: 1, Name: "approved"}}})
+	s.work(session, 50)
+	wantStarts(t, "as recorded", whatIf(t, s.end(), unchanged), 0, 10, 20, 30, 40, 50, 500, 1000)
+}
