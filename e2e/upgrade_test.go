@@ -28,7 +28,7 @@ const (
 var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 8, "825fa3e3": 9}
 
 // risenRules are those of this version.
-const risenRules = 9
+const risenRules = 10
 
 // batchRules is the format version that introduced dependencies and batches.
 const batchRules = 8

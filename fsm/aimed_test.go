@@ -58,7 +58,7 @@ func newAimedHistory(t *testing.T, seed uint64) *aimedHistory {
 	h := &aimedHistory{history: &history{dice: dice{seed}, wall: 1_700_000_000_000}, t: t, m: fsm.New(), twin: fsm.New(), workers: map[string]uint64{}}
 	h.aims = slices.Concat(usualAimedDraws, someOf(&h.dice, otherAimedDraws))
 	h.options, h.lags = someOf(&h.dice, aimedOptions), h.one(2)
-	h.now = pick[uint32](&h.dice, fsm.Rules, fsm.Rules, fsm.Rules, fsm.Rules-1)
+	h.now = pick[uint32](&h.dice, fsm.Rules, fsm.Rules, fsm.Rules, 8)
 	return h
 }
 

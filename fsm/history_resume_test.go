@@ -56,7 +56,38 @@ func (h *history) save() *logv1.Command {
 		s.Checkpoints = append(s.Checkpoints, &logv1.NewCheckpoint{Type: logv1.CheckpointType(1 + h.below(2) + int(count(h.one(100)))),
 			Name: fmt.Sprint(pick(&h.dice, drawnCheckpointNames...), i), Value: []byte(letters(pick[int64](&h.dice, 0, 3, 40, 900)))})
 	}
+	if h.now >= fsm.ReplayRules {
+		h.addReplay(s)
+	}
 	return &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: s}}
+}
+
+func (h *history) someNumbers() (numbers []uint64) {
+	for range h.below(4) {
+		numbers = append(numbers, uint64(1+h.below(3)))
+	}
+	return numbers
+}
+
+func (h *history) addReplay(s *logv1.SaveCheckpoints) {
+	if s.Replay = h.one(2); len(s.Checkpoints) == 0 {
+		s.Forget, s.Echoed = &logv1.ForgetErrors{Raised: h.someNumbers()}, []string{"a0"}
+		s.CheckPath = &logv1.CheckPath{Signal: "a", Skipped: h.someNumbers()}
+		return
+	}
+	for _, c := range s.Checkpoints {
+		if c.After, c.Output = uint64(h.below(30)), []byte(letters(pick[int64](&h.dice, 0, 0, 900))); h.one(3) {
+			c.Type, c.Name = logv1.CheckpointType_CHECKPOINT_TYPE_ERROR, "1:"+c.Name
+		}
+	}
+	for range h.below(5) {
+		name := pick(&h.dice, drawnCheckpointNames...)
+		w := &logv1.NewWait{Name: pick(&h.dice, "signal:", "sleep:") + name, TimeoutMs: pick[int64](&h.dice, 1, 2_000, 30_000)}
+		if h.one(3) {
+			w = &logv1.NewWait{Name: "children:" + name, Children: []uint64{h.job(), uint64(h.jobs)}}
+		}
+		s.Waits = append(s.Waits, w)
+	}
 }
 
 func (h *history) children() *logv1.Command {
@@ -82,6 +113,9 @@ func (h *history) suspend() *logv1.Command {
 		f.Outcome = &logv1.Finish_Failure{Failure: &logv1.Failure{Error: "child", Discard: true, Cause: h.job()}}
 	case 1, 2:
 		f.GetSuspend().Signal, f.GetSuspend().TimeoutMs = pick(&h.dice, drawnCheckpointNames...), pick[int64](&h.dice, 1, 2_000, 30_000)
+	}
+	if s := f.GetSuspend(); s != nil && h.now >= fsm.ReplayRules && h.one(2) {
+		s.Waits, s.Skipped = h.someNumbers(), h.someNumbers()
 	}
 	if h.one(3) {
 		f.Cost = proto.Int64(int64(h.below(100)))

@@ -366,6 +366,7 @@ type OutputPiece struct {
 	State    logv1.State
 	Progress *logv1.Progress   // nil: none
 	Waiting  *logv1.Suspension // nil: the job is not suspended
+	Resumes  bool              // the job uses checkpoints
 }
 
 func (m *machine) Output(id JobID, attempt int32, offset uint64, most int) (OutputPiece, bool) {
@@ -378,7 +379,8 @@ func (m *machine) Output(id JobID, attempt int32, offset uint64, most int) (Outp
 		attempt = j.Attempt
 	}
 	last, _ := m.streams.Get(piece{job: j.Id, attempt: attempt})
-	out := OutputPiece{Attempt: attempt, End: last.end(), Newest: j.Attempt, State: j.State, Progress: j.Progress, Waiting: j.Resume.GetSuspension()}
+	out := OutputPiece{Attempt: attempt, End: last.end(), Newest: j.Attempt, State: j.State, Progress: j.Progress,
+		Waiting: j.Resume.GetSuspension(), Resumes: j.Resume.GetResumes()}
 	offset = min(offset, out.End)
 	out.Offset = m.firstKept(j.Id, attempt, last, offset)
 	out.Skipped = out.Offset - offset

@@ -199,7 +199,12 @@ func (m *machine) endWaits(j *logv1.Job, ends []waitEnd) {
 		if name := stepOf(end.wait); timedOut && !isSet(m.checkpointOf(j, signalCheckpoint, name), j) {
 			m.storeTimeout(j, name)
 		}
-		m.changeCheckpoint(j, end.wait, func(w *checkpoint) { w.Job, w.Order, w.Failed, w.TimedOut = j.Id, nextOrder(j), end.failed, timedOut })
+		m.changeCheckpoint(j, end.wait, func(w *checkpoint) {
+			w.Job, w.Order, w.Failed, w.TimedOut = j.Id, nextOrder(j), end.failed, timedOut
+			if len(w.Children) > 1 && !w.Failed { // it cannot lapse, so one child is enough to show its kind
+				w.Children = []uint64{w.Children[0]}
+			}
+		})
 	}
 }
 

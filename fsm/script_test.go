@@ -13,7 +13,7 @@ import (
 )
 
 // storedRules are those that a batch of the log can have.
-var storedRules = []uint32{2, 5, 6, 7, 8, fsm.Rules}
+var storedRules = []uint32{2, 5, 6, 7, 8, 9, fsm.Rules}
 
 var rewrite = flag.Bool("rewrite", false, "write what the machine answers into the golden scripts; then read the difference")
 
@@ -36,8 +36,11 @@ func TestScripts(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(path), ".txt")
 		if strings.Contains(string(text), "\nrules ") { // it says itself under which
 			t.Run(name, func(t *testing.T) { runScriptFile(t, path, text, fsm.Rules) })
-			isForAllLater := strings.Contains(string(text), "\nrules 8\n") && !strings.Contains(string(text), "\nrules 9\n")
-			if newest := strings.Replace(string(text), "\nrules 8\n", fmt.Sprintf("\nrules %d\n", fsm.Rules), 1); isForAllLater && !*rewrite {
+			latest := "\nrules 9\n"
+			if !strings.Contains(string(text), latest) {
+				latest = "\nrules 8\n"
+			}
+			if newest := strings.Replace(string(text), latest, fmt.Sprintf("\nrules %d\n", fsm.Rules), 1); newest != string(text) && !*rewrite {
 				t.Run(name+"/newest", func(t *testing.T) { runScriptFile(t, path, []byte(newest), fsm.Rules) })
 			}
 			continue

@@ -88,12 +88,14 @@ var goodCalls = map[string]goodCall{
 	"DependencyService/ListPrerequisites": {`{"id":"1"}`, []string{"id"}, nil},
 	"JobControlService/ListAttempts":      {`{"id":"1"}`, []string{"id"}, nil},
 
-	"ResumeService/SaveCheckpoints": {`{"session":"1","fence":"1","checkpoints":[{"type":"CHECKPOINT_TYPE_STEP","name":"n"}]}`,
-		[]string{"session", "fence", "checkpoints.type", "checkpoints.name"}, map[string]int{"checkpoints.name": 128, "checkpoints.value": 256 << 10}},
+	"ResumeService/SaveCheckpoints": {`{"session":"1","fence":"1","checkpoints":[{"type":"CHECKPOINT_TYPE_STEP","name":"n"}],
+		"waits":[{"name":"sleep:n","timeoutMs":"1"}]}`,
+		[]string{"session", "fence", "checkpoints.type", "checkpoints.name"}, map[string]int{"checkpoints.name": 128, "checkpoints.value": 256 << 10,
+			"checkpoints.parent": 160, "checkpoints.output": 256 << 10, "waits.name": 160, "waits.parent": 160, "echoed": 128, "check_path.signal": 128}},
 	"ResumeService/EnqueueChildren": {`{"session":"1","fence":"1","children":[{"name":"n","job":{"kind":"k"}}]}`,
 		[]string{"session", "fence", "children", "children.name", "children.job", "children.job.kind"}, under("children.", merged(name128, under("job.", newJobMost)))},
 	"ResumeService/SignalJob":       {`{"id":"1","name":"n"}`, []string{"id", "name"}, map[string]int{"name": 128, "json": 256 << 10, "data": 256 << 10}},
-	"ResumeService/ListCheckpoints": {`{"id":"1","type":"CHECKPOINT_TYPE_STEP"}`, []string{"id"}, map[string]int{"name": 128, "after": 130}},
+	"ResumeService/ListCheckpoints": {`{"id":"1","type":"CHECKPOINT_TYPE_STEP"}`, []string{"id"}, map[string]int{"name": 128, "after": 162}},
 
 	"JobService/OpenSession":      {`{"nonce":"7"}`, []string{"nonce"}, map[string]int{"name": 128}},
 	"JobService/Enqueue":          {`{"job":{"kind":"k"}}`, []string{"job", "job.kind"}, under("job.", newJobMost)},

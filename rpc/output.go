@@ -175,7 +175,8 @@ func (o *outputReader) next() (message *v1.StreamOutputResponse, more bool, err 
 	if !known {
 		return nil, false, rpcerr.New(rpcerr.UnknownJob, "job", number(o.job))
 	}
-	message = &v1.StreamOutputResponse{Attempt: piece.Attempt, Offset: piece.Offset, Skipped: piece.Skipped, Data: bytes.Join(piece.Data, nil)}
+	message = &v1.StreamOutputResponse{Attempt: piece.Attempt, Offset: piece.Offset, Skipped: piece.Skipped, Data: bytes.Join(piece.Data, nil),
+		Resumable: piece.Resumes}
 	ahead := o.attempt > piece.Newest || o.offset > piece.End // received from a node that is further than this one
 	if ahead {
 		message.Attempt, message.Offset, message.Skipped, message.Data = o.attempt, o.offset, 0, nil

@@ -391,25 +391,6 @@ type outputWriter interface {
 	text(*v1.StreamOutputResponse) (string, error)
 }
 
-// rawOutput is the bytes of one attempt.
-type rawOutput struct {
-	attempt int32
-	end     uint64
-}
-
-var errAnotherOutput = errors.New("the output sent so far has been replaced")
-
-func (o *rawOutput) text(m *v1.StreamOutputResponse) (string, error) {
-	if m.GetAttempt() == 0 { // the job has not run yet
-		return "", nil
-	}
-	if o.end > 0 && (m.GetAttempt() != o.attempt || m.GetOffset() != o.end) {
-		return "", errAnotherOutput
-	}
-	o.attempt, o.end = m.GetAttempt(), m.GetOffset()+uint64(len(m.GetData()))
-	return string(m.GetData()), nil
-}
-
 // sseOutput is the output as events.
 type sseOutput struct {
 	// attempt that the reader knows of.

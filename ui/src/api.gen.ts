@@ -263,7 +263,9 @@ export type CheckpointType =
   | "CHECKPOINT_TYPE_STEP"
   | "CHECKPOINT_TYPE_CURSOR"
   | "CHECKPOINT_TYPE_CHILD"
-  | "CHECKPOINT_TYPE_SIGNAL";
+  | "CHECKPOINT_TYPE_SIGNAL"
+  | "CHECKPOINT_TYPE_ERROR"
+  | "CHECKPOINT_TYPE_WAIT";
 
 export interface Children {
   total?: string;
@@ -683,6 +685,7 @@ export interface Job {
   failedChild?: string;
   totalCost?: string;
   attemptCosts?: Record<string, string>;
+  replayRecords?: number;
 }
 
 export interface JobCheckpoint {
@@ -699,6 +702,14 @@ export interface JobCheckpoint {
   needsRetry?: boolean;
   timedOut?: boolean;
   by?: string;
+  number?: string;
+  order?: string;
+  after?: string;
+  parent?: string;
+  output?: string;
+  echoed?: boolean;
+  retried?: boolean;
+  idleMs?: string;
 }
 
 export interface JobFilter {
@@ -1435,6 +1446,12 @@ export interface RotateKeyResponse {
 export interface SaveCheckpointsResponse {
   cancelled?: boolean;
   position?: Position;
+  replay?: boolean;
+  orders?: string[];
+  waits?: WaitStatus[];
+  renewed?: boolean;
+  holdMs?: string;
+  warning?: string;
 }
 
 export interface Schedule {
@@ -1622,6 +1639,8 @@ export interface Step {
 export interface Suspension {
   signal?: string;
   sinceMs?: string;
+  otherSignals?: string[];
+  sleep?: string;
 }
 
 export interface Tick {
@@ -1744,6 +1763,14 @@ export interface WaitLeaderResponse {
 export interface WaitResponse {
   job?: Job;
   index?: string;
+}
+
+export interface WaitStatus {
+  number?: string;
+  order?: string;
+  after?: string;
+  timedOut?: boolean;
+  remainingMs?: string;
 }
 
 export interface WaitingTick {

@@ -42,10 +42,10 @@ export function rowsOf(job: Job, attempts: Attempt[], { checkpoints, children }:
       .filter(({ child }) => !child || !listed.has(child))
       .map((one) => checkpointRow(one, job, attempts)),
   ];
-  const { signal: name, sinceMs } = job.suspension ?? {};
-  if (name) {
+  const { signal, otherSignals = [], sinceMs } = job.suspension ?? {};
+  for (const name of signal ? [signal, ...otherSignals] : []) {
     const waiting = { state: "suspended", status: "waiting", waited: num(sinceMs), from: now, to: now };
-    rows.push({ key: "awaited", type: "signal", name, ...waiting });
+    rows.push({ key: `awaited ${name}`, type: "signal", name, ...waiting });
   }
   return rows.sort((a, b) => a.waited - b.waited);
 }

@@ -5124,7 +5124,10 @@ type StreamOutputResponse struct {
 	Last  bool     `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
 	// waiting is set once for each suspension, after the output of its attempt. The wait is over when
 	// the next attempt begins.
-	Waiting       *Suspension `protobuf:"bytes,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting *Suspension `protobuf:"bytes,8,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// resumable is true for a job that uses checkpoints. A new attempt of such a job usually begins with
+	// the output of the previous one, so a reader that cannot discard text can skip what it has.
+	Resumable     bool `protobuf:"varint,9,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5213,6 +5216,13 @@ func (x *StreamOutputResponse) GetWaiting() *Suspension {
 		return x.Waiting
 	}
 	return nil
+}
+
+func (x *StreamOutputResponse) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
 }
 
 type ListFailuresRequest struct {
@@ -5978,7 +5988,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
-	"\x06follow\x18\x04 \x01(\bR\x06follow\"\x9d\x02\n" +
+	"\x06follow\x18\x04 \x01(\bR\x06follow\"\xbb\x02\n" +
 	"\x14StreamOutputResponse\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
@@ -5987,7 +5997,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\bprogress\x18\x05 \x01(\v2\x15.fairlane.v1.ProgressR\bprogress\x12+\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x12\x12\n" +
 	"\x04last\x18\a \x01(\bR\x04last\x121\n" +
-	"\awaiting\x18\b \x01(\v2\x17.fairlane.v1.SuspensionR\awaiting\"\x7f\n" +
+	"\awaiting\x18\b \x01(\v2\x17.fairlane.v1.SuspensionR\awaiting\x12\x1c\n" +
+	"\tresumable\x18\t \x01(\bR\tresumable\"\x7f\n" +
 	"\x13ListFailuresRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x19\n" +
 	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12\x14\n" +
