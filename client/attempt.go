@@ -91,9 +91,9 @@ func (c *claim) runsAgain(state claimState, err error) bool {
 	case errors.Is(cause, ErrCancelled):
 		return false
 	case errors.Is(cause, ErrAttemptTimedOut):
-		return !c.timed.final
+		return !c.timed.final && !c.raw.isLast()
 	case state == claimLost:
-		return !c.raw.LastAttempt || !errors.Is(cause, ErrClaimLost) // the end of a session can release it
+		return !c.raw.isLast() || !errors.Is(cause, ErrClaimLost) // the end of a session can release it
 	}
 	return state == claimCut || err != nil // it is released
 }

@@ -66,18 +66,6 @@ func (s valueStore) forCheckpoints() valueStore {
 	return s
 }
 
-// sealCheckpoint passes a value through the codec and the store. what names it in errors.
-func (c *Client) sealCheckpoint(ctx context.Context, what string, data []byte) ([]byte, error) {
-	data, err := c.encodeResult(data)
-	if err != nil {
-		return nil, err
-	}
-	if store := c.store.forCheckpoints(); store.takes(len(data)) || isReference(data) {
-		return store.put(ctx, what, data, false)
-	}
-	return data, checkCheckpointSize(what, len(data))
-}
-
 func checkCheckpointSize(what string, size int) error {
 	if size <= maxCheckpointBytes {
 		return nil

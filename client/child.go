@@ -1,7 +1,9 @@
 package fairlane
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -73,9 +75,22 @@ type wantedChild struct {
 
 // enqueue sets the IDs of the children up to the first that fails.
 func (r *resumption) enqueue(ctx context.Context, children []wantedChild) error {
-	if err := r.begin(ctx); err != nil {
+	if err := cmp.Or(r.begin(ctx), context.Cause(ctx)); err != nil {
 		return err
 	}
+	err := r.enqueueMissing(ctx, children)
+	if !errors.Is(err, ErrSuspended) {
+		return err
+	}
+	r.mu.Lock()
+	op := r.newOperation(ctx)
+	r.mu.Unlock()
+	defer r.end(op)
+	return r.blockIfSuspended(ctx, op, err)
+}
+
+func (r *resumption) enqueueMissing(ctx context.Context, children []wantedChild) error {
+	defer r.occupy()()
 	if err := r.reserve(children); err != nil {
 		return err
 	}
@@ -216,7 +231,7 @@ func (r *resumption) sendChildren(ctx context.Context, children []*wantedChild, 
 			children[i].id = JobID(id)
 		}
 		if added < len(batch) {
-			return r.rejected(ctx, children[added].name, res)
+			return rejectedChild(children[added].name, res)
 		}
 		list, children = list[added:], children[added:]
 	}
@@ -238,14 +253,14 @@ func (r *resumption) childMessage(ctx context.Context, child *wantedChild, job N
 	return m, checkSize("the payload", payloadBytes(m))
 }
 
-// rejected returns the error of a response that ends before the child with this name.
-func (r *resumption) rejected(ctx context.Context, name string, res *fairlanev1.EnqueueChildrenResponse) error {
+// rejectedChild returns the error of a response that ends before the child with this name.
+func rejectedChild(name string, res *fairlanev1.EnqueueChildrenResponse) error {
 	err := fromBody(res.GetError())
 	switch {
 	case err == nil:
 		err = errTruncated
 	case isQuota(err) && res.GetUnfinished() > 0:
-		return r.suspend(ctx, suspension{})
+		return untilChildrenEnd()
 	}
 	return fmt.Errorf("child %q: %w", name, err)
 }

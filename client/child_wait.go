@@ -12,18 +12,21 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-// WaitFor returns the children's results in argument order. If one of them is unfinished, it returns
-// [ErrSuspended], and the handler runs again when all of the job's children have ended. Call it once
+// WaitFor returns the children's results in argument order. If one of them is unfinished, it blocks
+// while other steps run. It then returns [ErrSuspended], and the handler runs again when all of the
+// job's children have ended. Concurrent waits each end with their own children. Call it once
 // for each type of result. See docs/features/children-and-signals.md#children.
 //
 // The error is a [*ChildError] for the first child that did not succeed, and [ErrResultsMissing] for
 // one that has been deleted. Both fail the job permanently if the handler returns them.
 func WaitFor[R any](ctx context.Context, job RunningJob, children ...Child[R]) ([]R, error) {
 	r := job.resumption()
-	ended, err := awaitChildren(ctx, r, children)
-	if err != nil {
-		return nil, err
-	}
+	return awaitChildren(ctx, r, children, func(ctx context.Context, ended []*JobInfo) ([]R, error) {
+		return childResults(ctx, r, children, ended)
+	})
+}
+
+func childResults[R any](ctx context.Context, r *resumption, children []Child[R], ended []*JobInfo) (_ []R, err error) {
 	for i, child := range ended {
 		if child.GetState() != StateSucceeded {
 			return nil, Discard(&ChildError{Name: children[i].Name, ID: JobID(child.GetId()), State: child.GetState(), Message: child.GetError()})
@@ -45,16 +48,14 @@ func WaitFor[R any](ctx context.Context, job RunningJob, children ...Child[R]) (
 // without their payloads. [ResultOf] decodes a result.
 func WaitForEnded[R any](ctx context.Context, job RunningJob, children ...Child[R]) ([]*JobInfo, error) {
 	r := job.resumption()
-	ended, err := awaitChildren(ctx, r, children)
-	if err != nil {
-		return nil, err
-	}
-	for _, child := range ended {
-		if err := r.client.openResult(ctx, child); err != nil {
-			return nil, err
+	return awaitChildren(ctx, r, children, func(ctx context.Context, ended []*JobInfo) ([]*JobInfo, error) {
+		for _, child := range ended {
+			if err := r.client.openResult(ctx, child); err != nil {
+				return nil, err
+			}
 		}
-	}
-	return ended, nil
+		return ended, nil
+	})
 }
 
 // ChildError reports a child that did not succeed. It matches [ErrChildFailed]. If a handler returns
@@ -75,25 +76,46 @@ func (e *ChildError) Error() string {
 // Unwrap returns [ErrChildFailed].
 func (e *ChildError) Unwrap() error { return ErrChildFailed }
 
-// awaitChildren returns copies of the children's jobs, with sealed results, or suspends the job.
-func awaitChildren[R any](ctx context.Context, r *resumption, children []Child[R]) ([]*JobInfo, error) {
+// awaitChildren waits for the children, and passes copies of their jobs, with sealed results, to open.
+func awaitChildren[R, T any](ctx context.Context, r *resumption, children []Child[R], open func(context.Context, []*JobInfo) ([]T, error)) (values []T, err error) {
 	if err := r.begin(ctx); err != nil {
 		return nil, err
 	}
-	unknown := map[uint64]bool{}
-	r.mu.Lock()
-	for _, child := range children {
-		if child.ID == 0 {
-			r.mu.Unlock()
-			return nil, Discard(invalidArgument("children", "has a child without an ID; check the error of the call that enqueued it"))
-		}
-		if r.ended[child.ID] == nil {
-			unknown[uint64(child.ID)] = true
-		}
+	if len(children) == 0 {
+		return []T{}, context.Cause(ctx)
 	}
-	probe := r.mayWait && len(unknown) > 1
+	ids := make([]uint64, len(children))
+	r.mu.Lock()
+	for i, child := range children {
+		ids[i] = uint64(child.ID)
+		delete(r.unwaited, child.ID) // even if the wait loses a race
+	}
 	r.mu.Unlock()
-	ids := slices.Sorted(maps.Keys(unknown))
+	slices.Sort(ids)
+	if ids = slices.Compact(ids); ids[0] == 0 {
+		return nil, Discard(invalidArgument("children", "has a child without an ID; check the error of the call that enqueued it"))
+	}
+	var sum uint64
+	for _, id := range ids {
+		sum += id
+	}
+	wait := &fairlanev1.NewWait{Name: fmt.Sprintf("children:%d+%d+%d", ids[0], len(ids), sum), Children: ids}
+	err = r.wait(ctx, wait, func(ctx context.Context, over bool) error {
+		ended, err := endedChildren(ctx, r, children, ids, over)
+		if err == nil {
+			values, err = open(ctx, ended)
+		}
+		return err
+	})
+	return values, err
+}
+
+// endedChildren reads the children, whose distinct IDs are ids. over says that they have ended.
+func endedChildren[R any](ctx context.Context, r *resumption, children []Child[R], ids []uint64, over bool) ([]*JobInfo, error) {
+	r.mu.Lock()
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return r.ended[JobID(id)] != nil })
+	probe := !over && r.mayWait && len(ids) > 1
+	r.mu.Unlock()
 	if probe { // results that a suspension would throw away can be large
 		if err := r.readChildren(ctx, ids, false); err != nil {
 			return nil, err
@@ -104,9 +126,6 @@ func awaitChildren[R any](ctx context.Context, r *resumption, children []Child[R
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, child := range children {
-		delete(r.unwaited, child.ID)
-	}
 	ended := make([]*JobInfo, len(children))
 	for i, child := range children {
 		if r.ended[child.ID] == nil {
@@ -118,7 +137,7 @@ func awaitChildren[R any](ctx context.Context, r *resumption, children []Child[R
 	return ended, nil
 }
 
-// readChildren suspends the job if one of the children is unfinished. With results, it adds the
+// readChildren returns a *suspension if one of the children is unfinished. With results, it adds the
 // others to ended.
 func (r *resumption) readChildren(ctx context.Context, ids []uint64, results bool) error {
 	for part := range slices.Chunk(ids, maxListed) {
@@ -133,7 +152,7 @@ func (r *resumption) readChildren(ctx context.Context, ids []uint64, results boo
 			case err != nil:
 				return err
 			case !Final(child.GetState()):
-				return r.suspend(ctx, suspension{})
+				return untilChildrenEnd()
 			case results:
 				r.mu.Lock()
 				r.ended[OriginOf(child)] = child

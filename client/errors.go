@@ -35,6 +35,7 @@ const (
 	ErrUnknownJob         Reason = "UNKNOWN_JOB"
 	ErrWrongState         Reason = "WRONG_STATE"
 	ErrCheckpointLimit    Reason = "CHECKPOINT_LIMIT"
+	ErrPathChanged        Reason = "PATH_CHANGED"
 	ErrOutputGap          Reason = "OUTPUT_GAP"
 	ErrSessionEnded       Reason = "SESSION_ENDED"
 	ErrSessionReplaced    Reason = "SESSION_REPLACED"

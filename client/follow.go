@@ -177,11 +177,11 @@ func (f *follower[Req, Res]) connection(ctx context.Context, target *node) error
 	return err
 }
 
-// Chunk is a piece of a job's output, a progress report, or both.
+// Chunk is a piece of a job's output, a progress report, or the notice of a wait.
 type Chunk struct {
 	// Attempt is the attempt that wrote the data. Each attempt's output starts at offset 0.
 	Attempt int
-	// Restarted reports that the previous attempt failed or was lost and a new one has started.
+	// Restarted reports that the previous attempt has ended and a new one has started.
 	// Discard everything read so far. Data can be empty in this chunk.
 	Restarted bool
 	// Offset is the position of Data in the attempt's output, in bytes.
@@ -192,6 +192,9 @@ type Chunk struct {
 	Skipped uint64
 	// Progress is the latest progress report, or nil if it has not changed.
 	Progress *Progress
+	// Waiting reports that the job is suspended until a signal, its children or the end of a sleep.
+	// Such a chunk has no data. The wait is over at the next chunk with Restarted.
+	Waiting bool
 }
 
 // Progress is a progress report from a running job.
@@ -294,9 +297,10 @@ type outputReader struct {
 	attempt  int32  // 0: nothing came yet
 	offset   uint64 // the next byte that we want
 	progress *fairlanev1.Progress
-	given    bool // something was given to the caller
-	restart  bool // the next chunk is the first of an attempt after another
-	stopped  bool // the caller wants no more
+	given    bool  // something was given to the caller
+	restart  bool  // the next chunk is the first of an attempt after another
+	waited   int32 // the latest attempt whose suspension was given to the caller
+	stopped  bool  // the caller wants no more
 	state    State
 }
 
@@ -337,6 +341,13 @@ func (r *outputReader) take(m *fairlanev1.StreamOutputResponse) error {
 	if len(data) > 0 || skipped > 0 || chunk.Restarted || chunk.Progress != nil {
 		r.given, r.restart = true, false
 		if !r.yield(chunk, nil) {
+			r.stopped = true
+			return errEnough
+		}
+	}
+	if m.GetWaiting() != nil && r.waited != r.attempt { // each connection reports it
+		r.given, r.waited = true, r.attempt
+		if !r.yield(Chunk{Attempt: int(r.attempt), Offset: r.offset, Waiting: true}, nil) {
 			r.stopped = true
 			return errEnough
 		}

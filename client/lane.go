@@ -474,7 +474,7 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 	l := s.lane.session
 	res, next, replaced, err := s.report(c, result, outcome)
 	level := slog.LevelWarn
-	if err == nil && outcome == nil && replaced != nil && (c.raw.LastAttempt || s.ending.GetFailure().GetDiscard()) {
+	if err == nil && outcome == nil && replaced != nil && (c.raw.isLast() || s.ending.GetFailure().GetDiscard()) {
 		level = slog.LevelError // the handler succeeded, so no other line says that the job has failed
 	}
 	if l.ctx.Err() == nil { // otherwise the stream may still be writing the request

@@ -98,14 +98,15 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 		maxRun := time.Duration(m.GetMaxRunMs()) * time.Millisecond
 		c.timed = &timedContext{
 			Context: c.ctx, maxRun: maxRun, earliest: granted, deadline: time.Now().Add(maxRun),
-			final: c.raw.LastAttempt || m.GetJob().GetLimits().GetOnTimeout() == fairlanev1.OnTimeout_ON_TIMEOUT_FAIL,
+			final: m.GetJob().GetLimits().GetOnTimeout() == fairlanev1.OnTimeout_ON_TIMEOUT_FAIL,
 		}
 		c.ctx = c.timed
 	}
 	c.out.sender, c.out.claim, c.out.interval = n.session.sender, c, flushAfter
 	c.raw.output, c.raw.actual, c.raw.resume = &c.out, &c.actual, &c.resume
 	c.resume.claim, c.resume.owner = c, JobID(m.GetJob().GetCheckpointOwner())
-	c.resume.stored, c.resume.unfinishedChildren = m.GetJob().GetCheckpoints() > 0, m.GetJob().GetChildren().GetUnfinished() > 0
+	c.resume.replayRecords = m.GetJob().GetReplayRecords() > 0
+	c.resume.stored, c.resume.unfinishedChildren = m.GetJob().GetCheckpoints() > 0 || c.resume.replayRecords, m.GetJob().GetChildren().GetUnfinished() > 0
 	t.mu.Lock()
 	t.held[c.fence] = c
 	over, early := t.over, c.granted.mono+c.beat < t.nextBeat

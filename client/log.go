@@ -46,7 +46,7 @@ func (l *workerSession) logFailure(c *claim, err error) {
 		return
 	case errors.Is(err, ErrDiscarded):
 		level, message = slog.LevelError, "job failed permanently"
-	case c.raw.LastAttempt:
+	case c.raw.isLast():
 		level = slog.LevelError
 	}
 	if len(err.Error()) > maxErrorBytes {

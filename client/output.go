@@ -39,7 +39,8 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 // [Client.Stream]. Buffered text is sent when it contains a newline, period, question mark,
 // exclamation mark or comma, when it exceeds 100 characters, and after at most 250 ms; see
 // [JobMeta.SetOutputInterval]. The remainder is sent with the handler's outcome. Each attempt starts
-// with empty output. The cluster keeps only the end of long output (1 MiB by default).
+// with empty output, and a saved [Step] writes its output again. The cluster keeps only
+// the end of long output (1 MiB by default).
 //
 // Write blocks while 1 MiB is unacknowledged. It returns [ErrClaimLost] or [ErrCancelled] once the
 // claim is lost or the job is cancelled, the cause of the handler's context if that is done while
@@ -48,22 +49,18 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 // but a Write that blocks can be interleaved with others. A job constructed directly in a test
 // discards its output, unless fairlanetest.Run records it.
 func (m JobMeta) Output() io.Writer {
-	if m.recorder != nil {
-		return m.recorder
-	}
-	if m.output == nil {
+	if m.resume == nil {
 		return io.Discard
 	}
-	return m.output
+	return m.resume
 }
 
 // Token writes a piece of text to Output, for example one token of a language model.
 func (m JobMeta) Token(s string) error {
-	if m.output != nil && m.recorder == nil {
-		_, err := m.output.Write([]byte(s)) // without the interface, the conversion does not allocate
-		return err
+	if m.resume == nil {
+		return nil
 	}
-	_, err := io.WriteString(m.Output(), s)
+	_, err := m.resume.Write([]byte(s)) // without the interface, the conversion does not allocate
 	return err
 }
 

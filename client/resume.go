@@ -1,15 +1,21 @@
 package fairlane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
+	"github.com/fairlane-scheduler/fairlane/client/internal/savederror"
 	"github.com/fairlane-scheduler/fairlane/client/internal/testhook"
+	"github.com/fairlane-scheduler/fairlane/internal/scripted"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -18,11 +24,14 @@ type RunningJob interface{ resumption() *resumption }
 
 // resumeSlot is all that a job without checkpoints pays for them.
 type resumeSlot struct {
-	claim *claim // nil in fairlanetest, which sets state
-	owner JobID
-	// stored and unfinishedChildren describe the job when it was claimed.
-	stored, unfinishedChildren bool
-	state                      atomic.Pointer[resumption]
+	claim    *claim // nil in fairlanetest, which sets recorder and state
+	recorder testhook.Recorder
+	owner    JobID
+	// stored, replayRecords and unfinishedChildren describe the job when it was claimed.
+	stored, replayRecords, unfinishedChildren bool
+	renewed                                   atomic.Bool // no earlier attempt counts toward max_attempts
+	preface                                   preface
+	state                                     atomic.Pointer[resumption]
 }
 
 func (m JobMeta) resumption() *resumption {
@@ -44,37 +53,84 @@ type checkpointKey struct {
 type resumption struct {
 	client  *Client
 	cluster testhook.Checkpoints
+	slot    *resumeSlot
+	claim   *claim // nil without a worker
+	logger  *slog.Logger
 	job     JobID
 	user    string
 	cost    *actualCost     // can be nil
 	attempt context.Context // done when the handler is told to stop
 	session context.Context // done when no save can succeed any more
 	lease   time.Duration
+	script  bool // the operations come from "fairlane run"
+	pace    pace
+
+	replay  atomic.Bool // the cluster records errors, order, output and waits
+	stepped atomic.Bool // the handler has called a step
+	warned  sync.Map    // by message
+	// halted is closed by halt, when the attempt is suspended, aborted or closed.
+	halted chan struct{}
+	halt   func()
 
 	// loading and confirming let concurrent steps share one request.
 	loading, confirming gate
+	reopening, showing  gate // see beginWait and showSkipped
 	unread              bool // the job has checkpoints that are not in saved; loading guards it
 
 	mu          sync.Mutex
 	saved       map[checkpointKey]*fairlanev1.JobCheckpoint
 	completed   map[checkpointKey]bool // the steps and children of this attempt
 	cursors     map[string]cursor      // saved by this attempt
+	cursorOrder uint64                 // the highest order of a cursor that was loaded from an earlier attempt
+	sizes       map[checkpointKey]int
+	totalBytes  int // the sum of sizes
 	sequence    uint64
-	confirmedAt *instant // when the latest successful save was sent
+	settled     uint64          // the requests up to this sequence number have returned
+	returned    map[uint64]bool // those above it that have
+	confirmedAt *instant        // when the latest successful save was sent
 	unwaited    map[JobID]string
 	ended       map[JobID]*JobInfo // children by first ID, with sealed results
 	mayWait     bool               // a child is probably unfinished
 	suspended   *suspension
+	aborted     error // the outcome, whatever the handler returns
 	closed      bool
 	steps       sync.WaitGroup // only grows until closed is set
+
+	history
+	sequencer
+	idleness
+	top           scope
+	tags          map[goroutine.Tag]*operation // nil for a goroutine outside steps
+	running       map[*operation]bool
+	preparing     int  // steps that are confirming the claim
+	ran           bool // a step's function has started
+	rewrites      rewrites
+	failures      map[savederror.Identity][]stepFailure
+	replayedError bool
 }
 
 func newResumption(attempt context.Context, client *Client, cluster testhook.Checkpoints, job *JobMeta) *resumption {
-	return &resumption{
+	r := &resumption{
 		client: client, cluster: cluster, job: job.ID, user: job.User, cost: job.actual, attempt: attempt, session: context.Background(),
-		loading: make(gate, 1), confirming: make(gate, 1),
+		loading: make(gate, 1), confirming: make(gate, 1), reopening: make(gate, 1), showing: make(gate, 1),
+		slot: cmp.Or(job.resume, &resumeSlot{}), logger: defaultLogger, pace: goroutinePace, halted: make(chan struct{}),
 		saved: map[checkpointKey]*fairlanev1.JobCheckpoint{}, completed: map[checkpointKey]bool{}, cursors: map[string]cursor{},
-		unwaited: map[JobID]string{}, ended: map[JobID]*JobInfo{},
+		unwaited: map[JobID]string{}, ended: map[JobID]*JobInfo{}, sizes: map[checkpointKey]int{}, returned: map[uint64]bool{},
+		history: history{records: map[checkpointKey]*record{}}, idleness: idleness{blocked: map[*operation]int{}},
+		tags: map[goroutine.Tag]*operation{nil: nil}, running: map[*operation]bool{}, failures: map[savederror.Identity][]stepFailure{},
+	}
+	r.halt = sync.OnceFunc(func() { close(r.halted) })
+	r.replay.Store(r.slot.replayRecords)
+	if scripted.Marked(attempt) {
+		r.script, r.pace = true, scriptPace
+	}
+	return r
+}
+
+// warn logs a message once in the attempt.
+func (r *resumption) warn(message string, args ...any) {
+	if _, logged := r.warned.LoadOrStore(message, true); !logged {
+		r.logger.With("job", r.job).Warn(message, args...)
 	}
 }
 
@@ -99,28 +155,66 @@ func (g gate) leave() { <-g }
 
 var errHandlerReturned = errors.New("fairlane: the job's handler has returned; wait for its goroutines before you return")
 
-// refusal says why no step, enqueue or wait can start, or is nil. r.mu is held.
-func (r *resumption) refusal(ctx context.Context) error {
+// stopped says why the attempt cannot go on, or is nil. r.mu is held.
+func (r *resumption) stopped() error {
 	switch {
+	case r.aborted != nil:
+		return r.aborted
 	case r.suspended != nil:
-		return r.interrupt(ctx)
+		return r.suspended
 	case r.closed:
 		return errHandlerReturned
-	case r.attempt.Err() != nil:
-		return context.Cause(r.attempt)
 	}
-	return context.Cause(ctx)
+	return context.Cause(r.attempt)
 }
 
-// begin precedes a step, an enqueue or a wait.
+// refusal says why a caller cannot go on, or is nil. If the attempt has stopped, it marks the steps
+// that enclose the caller. r.mu is held.
+func (r *resumption) refusal(ctx context.Context) error {
+	err := r.stopped()
+	if err == nil {
+		return context.Cause(ctx)
+	}
+	for step := r.enclosingStep(ctx); step != nil; step = step.parent {
+		step.interrupted = err
+	}
+	return err
+}
+
+// abort makes err the attempt's outcome, unless it has one. r.mu is held.
+func (r *resumption) abort(err error) {
+	if r.aborted == nil && r.suspended == nil && !r.closed {
+		r.aborted = err
+		r.halt()
+	}
+}
+
+// failAttempt aborts the attempt unless err is nil. A handler that went on from err would take a path
+// that no replay repeats.
+func (r *resumption) failAttempt(err error) error {
+	if err != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.abort(err)
+		for step := range r.running {
+			if step.open > 0 {
+				step.interrupted = err
+			}
+		}
+	}
+	return err
+}
+
+// begin precedes a step, an enqueue or a wait. It does not check whether ctx is done.
 func (r *resumption) begin(ctx context.Context) error {
 	r.mu.Lock()
-	err := r.refusal(ctx)
+	r.wentOn(nil)
+	err := r.refusal(context.WithoutCancel(ctx))
 	r.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	return r.load(ctx)
+	return r.failAttempt(r.load(r.attempt))
 }
 
 // load reads the job's checkpoints, once.
@@ -132,16 +226,24 @@ func (r *resumption) load(ctx context.Context) error {
 	if !r.unread {
 		return nil
 	}
-	err := r.read(ctx, checkpointKey{})
-	r.unread = err != nil
-	return err
+	if err := r.read(ctx, checkpointKey{}); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unread = false
+	r.index(r.saved)
+	for key, c := range r.saved {
+		r.countBytes(key, len(c.GetValue())+len(c.GetOutput()))
+	}
+	return nil
 }
 
 // read adds one checkpoint to saved if it exists, or all of them if only is zero.
 func (r *resumption) read(ctx context.Context, only checkpointKey) error {
 	for after := ""; ; {
 		res, err := r.cluster.ListCheckpoints(ctx, &fairlanev1.ListCheckpointsRequest{
-			Id: uint64(r.job), Values: true, Type: only.kind, Name: only.name, After: after, Limit: maxListed,
+			Id: uint64(r.job), Values: true, Type: only.kind, Name: only.name, After: after, Limit: maxListed, Replay: r.slot.replayRecords,
 		})
 		if err != nil {
 			return err
@@ -179,34 +281,6 @@ func permanent(err error) error {
 	return err
 }
 
-// suspension is the error of a wait that suspends the job.
-type suspension struct {
-	signal  string // empty for children
-	timeout time.Duration
-}
-
-func (s *suspension) Error() string {
-	if s.signal == "" {
-		return "fairlane: the job is suspended until its children have ended"
-	}
-	return fmt.Sprintf("fairlane: the job is suspended until it gets the signal %q", s.signal)
-}
-
-func (s *suspension) Unwrap() []error { return []error{ErrSuspended, ErrSnoozed} }
-
-// suspend records a suspension unless there is one, and returns the first.
-func (r *resumption) suspend(ctx context.Context, s suspension) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.suspended == nil {
-		if r.closed {
-			return errHandlerReturned
-		}
-		r.suspended = &s
-	}
-	return r.interrupt(ctx)
-}
-
 var errNotSuspended = errors.New("fairlane: the handler returned ErrSuspended, but no wait of this attempt suspended the job; use Snooze to run it later")
 
 // outcome returns the error that counts when the handler has returned err.
@@ -215,8 +289,11 @@ func (s *resumeSlot) outcome(err error) error {
 	if r != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+		r.wentOn(err)
 	}
 	switch {
+	case r != nil && r.aborted != nil:
+		return r.aborted
 	case r != nil && r.suspended != nil:
 		return r.suspended
 	case r != nil && err == nil:
@@ -243,17 +320,27 @@ func (s *resumeSlot) close(err error) error {
 	}
 	r.mu.Lock()
 	r.closed = true
-	suspended := r.suspended
-	r.mu.Unlock()
-	var limit <-chan time.Time
+	r.halt()
+	suspended, err := r.suspended, cmp.Or(r.aborted, err)
+	r.unlock()
+	r.releaseWrites()
 	switch {
 	case suspended != nil:
 		err = suspended
+		r.awaitSteps(nil)
 	case err == nil:
-		return nil
+		return r.showSkipped(r.session, math.MaxUint64)
 	default:
-		limit = time.After(failedStepWait)
+		r.awaitSteps(time.After(failedStepWait))
 	}
+	ctx, cancel := context.WithTimeout(r.session, goodbyeLimit)
+	defer cancel()
+	_ = r.reportEchoes(ctx) // at worst, the next attempt shows a text once instead of twice
+	r.forget(err)
+	return err
+}
+
+func (r *resumption) awaitSteps(limit <-chan time.Time) {
 	done := make(chan struct{})
 	go func() {
 		r.steps.Wait()
@@ -268,6 +355,6 @@ func (s *resumeSlot) close(err error) error {
 		case <-limit:
 		case <-r.session.Done():
 		}
-		return err
+		return
 	}
 }

@@ -14,6 +14,7 @@ func (c *claim) newResumption() *resumption {
 	l := c.lane.session
 	r := newResumption(c.ctx, l.client, claimCheckpoints{c}, &c.raw.JobMeta)
 	r.session, r.lease, r.unread, r.mayWait = l.ctx, c.lease, c.resume.stored, c.resume.unfinishedChildren
+	r.claim, r.logger = c, l.logger
 	return r
 }
 
@@ -89,7 +90,7 @@ func (l *workerSession) saveCosts(claims ...*claim) {
 		saves.Go(func() {
 			ctx, cancel := context.WithTimeout(l.ctx, goodbyeLimit)
 			defer cancel()
-			if _, err := c.raw.resumption().send(ctx, &fairlanev1.SaveCheckpointsRequest{}); err != nil {
+			if err := c.raw.resumption().send(ctx, &fairlanev1.SaveCheckpointsRequest{}, nil); err != nil {
 				l.logger.Debug("cannot report the cost of a released attempt", "job", c.raw.ID, "err", err)
 			}
 		})
@@ -103,7 +104,7 @@ func offlineClient() *Client { return &Client{clock: newMachineClock()} }
 // noCluster serves a job that was built by hand. It stores nothing.
 type noCluster struct{}
 
-var errNoWorker = errors.New("fairlane: children and signals need a job that a worker runs; in a test, use fairlanetest.Resume")
+var errNoWorker = errors.New("fairlane: children, signals and sleeps need a job that a worker runs; in a test, use fairlanetest.Resume")
 
 func (noCluster) SaveCheckpoints(context.Context, *fairlanev1.SaveCheckpointsRequest) (*fairlanev1.SaveCheckpointsResponse, error) {
 	return &fairlanev1.SaveCheckpointsResponse{}, nil

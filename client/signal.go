@@ -9,42 +9,53 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-const maxSignalTimeout = 30 * 24 * time.Hour
-
 // WaitForSignal returns the value of a signal that [Client.Signal] has sent to the job, or the zero
-// value if the signal has none. If the signal has not arrived, it returns [ErrSuspended], and the
-// handler runs again when it does. See docs/features/children-and-signals.md#signals.
+// value if the signal has none. If the signal has not arrived, it blocks while other steps run. It
+// then returns [ErrSuspended], and the handler runs again when the signal arrives. Cancel ctx to drop
+// a wait that has lost a race. See docs/features/children-and-signals.md#signals.
 //
 // timeout is 1ms to 30 days. Once it has passed, this and every later attempt get [ErrSignalTimeout],
-// which fails the job permanently if the handler returns it.
+// which fails the job permanently if the handler returns it. [ErrPathChanged] always does: it means
+// that the signal was meant for a path that the handler has left; see docs/features/replay.md.
 func WaitForSignal[T any](ctx context.Context, job RunningJob, name string, timeout time.Duration) (value T, err error) {
 	if err := checkName("signal", name); err != nil {
 		return value, Discard(err)
 	}
-	r, key, what := job.resumption(), checkpointKey{CheckpointSignal, name}, fmt.Sprintf("signal %q", name)
-	if timeout < time.Millisecond || timeout > maxSignalTimeout {
+	r, what := job.resumption(), fmt.Sprintf("signal %q", name)
+	if timeout < time.Millisecond || timeout > maxWaitTime {
 		return value, Discard(invalidArgument("timeout", fmt.Sprintf("of the %s is %v; it must be from 1ms to 30 days", what, timeout)))
 	}
-	if err := r.begin(ctx); err != nil {
-		return value, err
-	}
+	wait := &fairlanev1.NewWait{Name: "signal:" + name, TimeoutMs: timeout.Milliseconds()}
+	err = r.wait(ctx, wait, func(ctx context.Context, _ bool) error {
+		data, err := r.readSignal(ctx, name, what, timeout)
+		if err == nil {
+			value, err = decodeValue[T](what, data)
+		}
+		return err
+	})
+	return value, err
+}
+
+// readSignal returns a *suspension if the signal has neither arrived nor timed out.
+func (r *resumption) readSignal(ctx context.Context, name, what string, timeout time.Duration) ([]byte, error) {
+	key := checkpointKey{CheckpointSignal, name}
 	if r.find(key) == nil { // it may have arrived during this attempt
 		if err := r.read(ctx, key); err != nil {
-			return value, err
+			return nil, err
 		}
 	}
 	signal := r.find(key)
 	if signal == nil {
-		return value, r.suspend(ctx, suspension{name, timeout})
+		return nil, &suspension{wait: "signal:" + name, request: &fairlanev1.Suspend{Signal: name, TimeoutMs: timeout.Milliseconds()}}
 	}
 	if signal.GetTimedOut() {
-		return value, Discard(&Error{Reason: ErrSignalTimeout, Message: "the " + what + " did not arrive in time", Metadata: map[string]string{"signal": name}})
+		return nil, Discard(&Error{Reason: ErrSignalTimeout, Message: "the " + what + " did not arrive in time", Metadata: map[string]string{"signal": name}})
+	}
+	if err := r.checkSignal(ctx, name); err != nil {
+		return nil, err
 	}
 	data, _, err := r.client.open(ctx, what, signal.GetValue())
-	if err != nil {
-		return value, err
-	}
-	return decodeValue[T](what, data)
+	return data, r.failAttempt(err)
 }
 
 // Signal sends a signal to a job, before or while the job waits for it with [WaitForSignal]. The

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/savederror"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // Step returns the value that an earlier attempt saved under name. If there is none, it calls f,
-// and returns once the cluster has stored f's value. An error of f is returned and not saved. See
+// and returns once the cluster has stored f's value or error. See
 // docs/features/resumable-jobs.md#steps.
 //
 //	outline, err := fairlane.Step(ctx, job, "outline", func(ctx context.Context) ([]string, error) {
@@ -22,25 +23,36 @@ import (
 // even if ctx is done by then. Steps with different names can run concurrently. An error that
 // another attempt would repeat, such as a value that is too large, matches [ErrDiscarded].
 //
+// If the handler goes on after an error of f, a resumed attempt gets a copy of that error. Test it
+// with errors.Is and errors.As, not with == or a type assertion. If the handler returns the error, the
+// step runs again. The output of f and of the goroutines that it starts is replayed too. See
+// docs/features/replay.md.
+//
 // For a job that was built by hand, Step calls f and saves nothing.
 func Step[T any](ctx context.Context, job RunningJob, name string, f func(context.Context) (T, error)) (T, error) {
-	what := fmt.Sprintf("step %q", name)
-	data, err := job.resumption().step(ctx, name, what, func(ctx context.Context) ([]byte, error) {
-		value, err := f(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return encodeValue(what, value)
-	})
-	if err != nil {
-		var none T
+	var none, value T
+	if err := checkName("step", name); err != nil {
+		return none, Discard(err)
+	}
+	r := job.resumption()
+	if err := r.begin(ctx); err != nil {
 		return none, err
 	}
-	return decodeValue[T](what, data)
+	s := r.callStep(ctx, name)
+	defer r.end(s.op)
+	data, err := s.outcome(ctx, func(ctx context.Context) (err error) {
+		value, err = f(ctx)
+		return err
+	}, func() ([]byte, error) { return encodeValue(s.what, value) })
+	if err != nil {
+		return none, err
+	}
+	return decodeValue[T](s.what, data)
 }
 
 // StepKey returns an idempotency key for the external call that the step with this name makes. It
-// is the same in every attempt, and in every manual retry that keeps the job's checkpoints.
+// is the same in every attempt, and in every manual retry that keeps the job's checkpoints. It differs
+// between clusters.
 func (m JobMeta) StepKey(name string) string {
 	owner := cmp.Or(m.Origin, m.ID)
 	if m.resume != nil {
@@ -49,77 +61,160 @@ func (m JobMeta) StepKey(name string) string {
 	return fmt.Sprintf("%d:%s", owner, name)
 }
 
-func (r *resumption) step(ctx context.Context, name, what string, run func(context.Context) ([]byte, error)) ([]byte, error) {
-	if err := checkName("step", name); err != nil {
-		return nil, Discard(err)
+// stepCall is one call of a step.
+type stepCall struct {
+	r          *resumption
+	op         *operation
+	name, what string
+}
+
+func (r *resumption) callStep(ctx context.Context, name string) stepCall {
+	r.stepped.Store(true)
+	r.mu.Lock()
+	defer r.unlock()
+	op := r.newOperation(ctx)
+	op.key = r.countCall(op, name)
+	if failed := r.records[checkpointKey{checkpointError, op.key}]; failed != nil {
+		failed.called = true // even if it has been forgotten
 	}
-	if err := r.begin(ctx); err != nil {
+	if op.record = r.outcomeOf(op.key); op.record != nil {
+		op.record.called = true
+		r.queue(op, op.record.order, 0)
+	} else {
+		r.starting = append(r.starting, op)
+	}
+	return stepCall{r, op, name, fmt.Sprintf("step %q", name)}
+}
+
+// outcome replays or runs the step. Only its function sees whether ctx is done, because an outcome
+// that depended on that would not be the same in a replay.
+func (s stepCall) outcome(ctx context.Context, run func(context.Context) error, encode func() ([]byte, error)) ([]byte, error) {
+	r, op := s.r, s.op
+	steady, cancel := until(context.WithoutCancel(ctx), r.attempt)
+	defer cancel()
+	if err := r.catchUp(steady, op); err != nil {
 		return nil, err
 	}
-	key := checkpointKey{CheckpointStep, name}
-	if saved := r.find(key); saved != nil {
-		data, _, err := r.client.open(ctx, what, saved.GetValue())
-		if err != nil {
-			return nil, err
-		}
-		return data, r.complete(key, func() error { return nil })
+	if op.record != nil {
+		return s.replay(steady)
 	}
-	if err := r.confirm(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.startStep(ctx, key); err != nil {
+	if err := s.start(steady); err != nil {
 		return nil, err
 	}
 	defer r.steps.Done()
-	began, own := time.Now(), &runningStep{outer: r.enclosingStep(ctx)}
-	data, err := run(context.WithValue(ctx, r, own))
+	began, err := time.Now(), context.Cause(ctx)
 	if err == nil {
-		r.mu.Lock()
-		err = own.interrupted
-		r.mu.Unlock()
+		r.enter(ctx, op, func(ctx context.Context) { err = run(ctx) })
+		probeError(err)
 	}
+	c := &fairlanev1.NewCheckpoint{Type: CheckpointStep, Name: s.name, DurationMs: time.Since(began).Milliseconds()}
+	r.mu.Lock()
+	r.wentOn(err)
+	err = cmp.Or(err, op.interrupted)
+	r.mu.Unlock()
+	if err != nil {
+		return nil, s.fail(steady, c, err)
+	}
+	data, err := encode()
 	if err != nil {
 		return nil, err
 	}
-	step := &fairlanev1.NewCheckpoint{Type: CheckpointStep, Name: name, Value: data, DurationMs: time.Since(began).Milliseconds()}
-	return data, r.complete(key, func() error {
-		_, err := r.save(ctx, what, step)
-		return err
+	c.Value = data
+	return data, r.complete(checkpointKey{CheckpointStep, s.name}, func() error {
+		if _, err := r.save(ctx, s.what, c, op); err != nil {
+			return err
+		}
+		_ = r.await(steady, op) // a handler that has to stop still gets the value
+		r.watchForEcho(op, s.name)
+		return nil
 	})
 }
 
-// runningStep is in the context of a step's function, with the resumption as its key.
-type runningStep struct {
-	outer *runningStep
-	// interrupted is a suspension that the function has received. A value that it returns all the same
-	// is not the step's, and is not saved. The resumption's mutex guards it.
-	interrupted error
-}
-
-func (r *resumption) enclosingStep(ctx context.Context) *runningStep {
-	step, _ := ctx.Value(r).(*runningStep)
-	return step
-}
-
-// interrupt returns the suspension for a caller, and marks the steps that enclose it. r.mu is held.
-func (r *resumption) interrupt(ctx context.Context) error {
-	for step := r.enclosingStep(ctx); step != nil; step = step.outer {
-		step.interrupted = r.suspended
+// replay returns the recorded outcome when its turn has come.
+func (s stepCall) replay(ctx context.Context) ([]byte, error) {
+	r, rec := s.r, s.op.record
+	data, _, err := r.client.open(ctx, s.what, rec.listed.GetValue())
+	if err != nil {
+		return nil, r.failAttempt(err)
 	}
-	return r.suspended
+	text, err := r.openOutput(ctx, rec)
+	if err != nil {
+		return nil, r.failAttempt(err)
+	}
+	if err := r.await(ctx, s.op); err != nil {
+		return nil, err
+	}
+	if err := r.showSkipped(ctx, rec.order); err != nil {
+		return nil, r.failAttempt(err)
+	}
+	r.replayOutput(rec, s.op.parent, text)
+	if rec.kind == CheckpointStep {
+		return data, r.complete(rec.checkpointKey, func() error { return nil })
+	}
+	err = savederror.Decode(data)
+	r.noteFailure(s.op, rec.number, err)
+	return nil, err
 }
 
-func (r *resumption) startStep(ctx context.Context, key checkpointKey) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err := r.refusal(ctx); err != nil {
+// start waits until the step's function can run, and adds it to r.steps.
+func (s stepCall) start(ctx context.Context) error {
+	r := s.r
+	if err := r.await(ctx, s.op); err != nil {
 		return err
 	}
-	if r.completed[key] {
-		return usedTwice("step", key.name)
+	r.mu.Lock()
+	r.preparing++
+	r.mu.Unlock()
+	err := r.confirm()
+	r.mu.Lock()
+	r.preparing--
+	r.active = time.Now()
+	err = cmp.Or(err, r.refusal(ctx))
+	if err == nil && r.completed[checkpointKey{CheckpointStep, s.name}] {
+		err = usedTwice("step", s.name)
 	}
-	r.steps.Add(1)
-	return nil
+	park := err == nil && s.op.parent == nil && r.claim != nil && r.claim.lane.session.draining.Load()
+	if err == nil && !park {
+		r.steps.Add(1)
+	}
+	r.unlock()
+	if park {
+		return s.park(ctx)
+	}
+	return err
+}
+
+// park waits until the other steps have ended and the job is released.
+func (s stepCall) park(ctx context.Context) error {
+	s.r.mu.Lock()
+	s.r.parked = true
+	s.r.setBlocked(s.op, true)
+	s.r.unlock()
+	return s.r.await(ctx, s.op)
+}
+
+// fail saves the error of the step's function, unless an interruption may have caused it.
+func (s stepCall) fail(ctx context.Context, c *fairlanev1.NewCheckpoint, failure error) error {
+	r := s.r
+	if r.script && errors.Is(failure, ErrDraining) { // the command got the worker's signal
+		return s.park(ctx)
+	}
+	if r.claim != nil {
+		r.claim.awaitTimeout(failure)
+	}
+	r.mu.Lock()
+	stopped := r.refusal(ctx) != nil
+	r.mu.Unlock()
+	if stopped || !r.replay.Load() || errors.Is(failure, ErrSuspended) {
+		return failure
+	}
+	c.Type, c.Name, c.Value = checkpointError, s.op.key, savederror.Encode(failure)
+	if _, err := r.save(ctx, "error of the "+s.what, c, s.op); err != nil {
+		return r.failAttempt(fmt.Errorf("%w; that error was: %s", err, failure.Error()))
+	}
+	_ = r.await(ctx, s.op)
+	r.noteFailure(s.op, s.op.order, failure)
+	return failure
 }
 
 // complete uses up a step's name, unless save fails.
@@ -142,130 +237,4 @@ func (r *resumption) complete(key checkpointKey, save func() error) error {
 
 func usedTwice(what, name string) error {
 	return Discard(invalidArgument("name", fmt.Sprintf("%q is used by a second %s in this attempt; give each %s its own name, for example by adding an index", name, what, what)))
-}
-
-// maxConfirms keeps a slow connection from delaying a step forever.
-const maxConfirms = 3
-
-// confirm checks that the claim is live before a step runs. A worker that was frozen could
-// otherwise repeat a step that another attempt has saved since.
-func (r *resumption) confirm(ctx context.Context) error {
-	ctx, cancel := until(ctx, r.attempt)
-	defer cancel()
-	if err := r.confirming.enter(ctx); err != nil {
-		return err
-	}
-	defer r.confirming.leave()
-	for range maxConfirms {
-		r.mu.Lock()
-		sent := r.confirmedAt
-		r.mu.Unlock()
-		if sent != nil && (r.lease == 0 || r.client.clock.now().since(*sent) < r.lease/3) {
-			break
-		}
-		if _, err := r.send(ctx, &fairlanev1.SaveCheckpointsRequest{StartsStep: true}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// send completes and sends a request, and returns its sequence number.
-func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRequest) (uint64, error) {
-	r.mu.Lock()
-	r.sequence++
-	req.Sequence = r.sequence
-	if r.cost != nil {
-		req.Cost = r.cost.Load()
-	}
-	r.mu.Unlock()
-	sent := r.client.clock.now()
-	if _, err := r.cluster.SaveCheckpoints(ctx, req); err != nil {
-		return 0, err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.confirmedAt == nil || sent.mono > r.confirmedAt.mono {
-		r.confirmedAt = &sent
-	}
-	return req.GetSequence(), nil
-}
-
-// quotaPatience is how long a save is resent while a quota rejects it.
-const quotaPatience = time.Minute
-
-func isQuota(err error) bool { return errors.Is(err, ErrQuotaExceeded) || errors.Is(err, ErrStateFull) }
-
-// save seals and stores a checkpoint. It outlives ctx, because the work has been done.
-func (r *resumption) save(ctx context.Context, what string, c *fairlanev1.NewCheckpoint) (sequence uint64, err error) {
-	ctx, cancel := until(context.WithoutCancel(ctx), r.session)
-	defer cancel()
-	if c.Value, err = r.client.sealCheckpoint(ctx, what, c.GetValue()); err != nil {
-		return 0, permanent(err)
-	}
-	for began, pause := time.Now(), pauseFirst; ; pause = min(2*pause, pauseMost) {
-		if sequence, err = r.send(ctx, &fairlanev1.SaveCheckpointsRequest{Checkpoints: []*fairlanev1.NewCheckpoint{c}}); err == nil {
-			return sequence, nil
-		}
-		if !isQuota(err) || time.Since(began) >= quotaPatience || !sleep(r.attempt, jitter(pause)) {
-			return 0, permanent(fmt.Errorf("cannot save the %s: %w", what, err))
-		}
-	}
-}
-
-// cursor is a value that this attempt saved, before the codec and the store.
-type cursor struct {
-	sequence uint64
-	data     []byte
-}
-
-// Save stores a cursor, which [Load] returns in this and later attempts. It overwrites the previous
-// value, and returns once the cluster has stored the new one. It still works when ctx is done, so a
-// handler that is told to stop can record how far it got. See docs/features/resumable-jobs.md#cursors.
-func Save(ctx context.Context, job RunningJob, name string, value any) error {
-	if err := checkName("cursor", name); err != nil {
-		return Discard(err)
-	}
-	r, what := job.resumption(), fmt.Sprintf("cursor %q", name)
-	data, err := encodeValue(what, value)
-	if err != nil {
-		return err
-	}
-	sequence, err := r.save(ctx, what, &fairlanev1.NewCheckpoint{Type: CheckpointCursor, Name: name, Value: data})
-	if err != nil {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if sequence > r.cursors[name].sequence {
-		r.cursors[name] = cursor{sequence, data}
-	}
-	return nil
-}
-
-// Load returns the latest value of a cursor. If [Save] has stored none, found is false and value is
-// the zero value.
-func Load[T any](ctx context.Context, job RunningJob, name string) (value T, found bool, err error) {
-	if err := checkName("cursor", name); err != nil {
-		return value, false, Discard(err)
-	}
-	r, what := job.resumption(), fmt.Sprintf("cursor %q", name)
-	if err := r.load(ctx); err != nil {
-		return value, false, err
-	}
-	r.mu.Lock()
-	own, found := r.cursors[name]
-	r.mu.Unlock()
-	data := own.data
-	if !found {
-		saved := r.find(checkpointKey{CheckpointCursor, name})
-		if saved == nil {
-			return value, false, nil
-		}
-		if data, _, err = r.client.open(ctx, what, saved.GetValue()); err != nil {
-			return value, false, err
-		}
-	}
-	value, err = decodeValue[T](what, data)
-	return value, err == nil, err
 }

@@ -109,7 +109,9 @@ type JobMeta struct {
 	// Charged is the number of earlier attempts that count toward MaxAttempts. Snoozed and released
 	// ones do not.
 	Charged int
-	// LastAttempt reports whether a failure of this attempt uses up MaxAttempts.
+	// LastAttempt reports whether a failure of this attempt uses up MaxAttempts. Like Charged, it
+	// describes the start of the attempt. Saving a step can renew the attempts, which
+	// [JobMeta.WillRetry] takes into account.
 	LastAttempt bool
 	Priority    int32
 	// MemoryBytes and Needs are the memory and the counted resources that are reserved for the job.
@@ -160,7 +162,13 @@ func (m JobMeta) WillRetry(err error) bool {
 		return true
 	}
 	_, permanent := errors.AsType[*DiscardError](err)
-	return err != nil && !permanent && !errors.Is(err, ErrChildFailed) && !m.LastAttempt
+	return err != nil && !permanent && !errors.Is(err, ErrChildFailed) && !m.isLast()
+}
+
+// isLast is LastAttempt, updated for the steps that this attempt has saved.
+func (m JobMeta) isLast() bool {
+	renewed := m.resume != nil && m.resume.renewed.Load()
+	return m.LastAttempt && (!renewed || m.MaxAttempts <= 1)
 }
 
 // Job is the argument of a typed handler.
@@ -261,7 +269,7 @@ func setOutcome(req *fairlanev1.FinishRequest, result []byte, err error) {
 		return
 	}
 	if s, ok := errors.AsType[*suspension](err); ok {
-		req.Outcome = &fairlanev1.FinishRequest_Suspend{Suspend: &fairlanev1.Suspend{Signal: s.signal, TimeoutMs: s.timeout.Milliseconds()}}
+		req.Outcome = &fairlanev1.FinishRequest_Suspend{Suspend: s.request}
 		return
 	}
 	if s, ok := errors.AsType[*SnoozeError](err); ok {

@@ -14,8 +14,9 @@ func runRecorded(ctx context.Context, attempt testhook.Attempt) (*fairlanev1.Fin
 	job := &RawJob{JobMeta: attempt.Meta.(JobMeta)}
 	job.recorder, job.actual = attempt.Recorder, new(actualCost)
 	running := &attemptContext{Context: ctx, repeated: job.Attempt > 1}
+	job.resume = &resumeSlot{recorder: attempt.Recorder, stored: true}
 	resumed := newResumption(ctx, offlineClient(), attempt.Checkpoints, &job.JobMeta)
-	resumed.unread, job.resume = true, &resumeSlot{}
+	resumed.unread = true
 	job.resume.state.Store(resumed)
 	result, err := callRecorded(running, attempt, job)
 	err = job.resume.close(err)

@@ -27,7 +27,7 @@ type timedContext struct {
 	// can be long before it did, so the deadline counts from the claim's arrival instead.
 	earliest instant
 	deadline time.Time
-	final    bool // the job is not retried after a timeout
+	final    bool // the job is not retried after a timeout, even with attempts left
 }
 
 func (c *timedContext) Deadline() (time.Time, bool) { return c.deadline, true }
@@ -44,7 +44,7 @@ func (l *workerSession) lossOf(c *claim) error {
 
 func (l *workerSession) logTimeout(c *claim) {
 	level := slog.LevelWarn
-	if c.timed.final {
+	if c.timed.final || c.raw.isLast() {
 		level = slog.LevelError
 	}
 	l.logger.Log(c.ctx, level, "attempt timed out", "job", c.raw.ID, "kind", c.raw.Kind, "attempt", c.raw.Attempt,

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,27 +92,18 @@ func (g *goResume) timeoutDiffersFromNull() {
 	g.wantEnd(job, fairlane.StateSucceeded, `["SIGNAL_TIMEOUT",null]`)
 }
 
-// The handler ignores the suspension and returns while a step is still running.
+// The handler ignores the suspension.
 func (g *goResume) caughtSuspension() {
-	started, returned, seen := make(chan struct{}), make(chan struct{}), make(chan error, 2)
+	seen := make(chan error, 2)
 	middleware := fairlane.Middleware{Handler: func(ctx context.Context, job fairlane.JobMeta, next func(context.Context) error) error {
 		seen <- next(ctx)
-		if job.Attempt == 1 {
-			close(returned)
-		}
 		return nil
 	}}
 	g.work(func(ctx context.Context, job *resumingJob) (any, error) {
 		if job.Attempt > 1 {
 			return constantStep(ctx, job, "slow", "ran again")
 		}
-		go fairlane.Step(ctx, job, "slow", func(context.Context) (string, error) { //nolint:errcheck // the next attempt checks it
-			close(started)
-			<-returned
-			time.Sleep(200 * time.Millisecond) // long enough for a worker that does not wait to report
-			return "saved", nil
-		})
-		<-started
+		_, _ = constantStep(ctx, job, "slow", "saved")
 		_, _ = fairlane.WaitForSignal[any](ctx, job, "first", time.Hour)
 		_, _ = fairlane.WaitForSignal[any](ctx, job, "second", time.Hour)
 		_, _ = constantStep(ctx, job, "later", 1)
@@ -283,9 +275,13 @@ func (g *goResume) freshRetry() {
 		saved, err := constantStep(ctx, job, "pay", job.StepKey("pay"))
 		return nil, fairlane.Discard(errors.Join(fmt.Errorf("<%s %s>", saved, job.StepKey("pay")), err))
 	})
+	owners := map[string]fairlane.JobID{}
 	want := func(job *fairlane.Handle, owner fairlane.JobID) {
 		g.Helper()
-		g.wantEnd(job, fairlane.StateFailed, fmt.Sprintf("<%[1]d:pay %[1]d:pay>", owner))
+		saved, key, _ := strings.Cut(strings.Trim(g.wantEnd(job, fairlane.StateFailed, ":pay>").GetError(), "<>"), " ")
+		if owners[key] = cmp.Or(owners[key], job.ID); saved != key || owners[key] != owner {
+			g.Errorf("job %d saved %s and has the key %s of job %d, want that of job %d", job.ID, saved, key, owners[key], owner)
+		}
 	}
 	first := g.enqueue()
 	want(first, first.ID)
@@ -313,8 +309,7 @@ func (g *goResume) keyOfAnUnsavedStep() {
 		})
 	})
 	first := g.enqueue()
-	key := fmt.Sprintf("<%d:pay>", first.ID)
-	g.wantEnd(first, fairlane.StateFailed, key)
+	key := g.wantEnd(first, fairlane.StateFailed, ":pay>").GetError()
 	retry, err := first.Retry(g.ctx)
 	g.must(err)
 	g.wantEnd(retry, fairlane.StateFailed, key)

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +17,9 @@ import (
 // Checkpoints holds one job's steps, cursors, children and signals between calls of [Resume]. Unlike a
 // cluster, it keeps them after a success, so that a test can inspect them.
 //
+// It also replays the errors and the output of steps. An attempt that returns an error forgets all
+// saved errors, and no attempt gets [fairlane.ErrPathChanged].
+//
 // The zero value is empty and ready to use, and it is safe for concurrent use. Values are encoded as
 // JSON unless they are a [fairlane.Raw]. The methods panic if a value cannot be encoded or decoded.
 type Checkpoints struct {
@@ -24,6 +29,11 @@ type Checkpoints struct {
 	bytes    int
 	children []*fairlane.JobInfo
 	outcomes map[string]*fairlane.JobInfo // by the child's name
+
+	stepErrors []*fairlane.Checkpoint
+	waits      []*wait
+	lastOrder  uint64
+	clock      time.Duration // only sleeps advance it
 
 	attempts, failures int
 }
@@ -58,6 +68,12 @@ func (c *Checkpoints) Cursor(name string, into any) bool {
 
 // SetStep saves a step, so that the handler gets this value without running it.
 func (c *Checkpoints) SetStep(name string, value any) {
+	c.mu.Lock()
+	c.stepErrors = slices.DeleteFunc(c.stepErrors, func(failed *fairlane.Checkpoint) bool {
+		_, step, _ := strings.Cut(failed.GetName(), ":")
+		return step == name
+	})
+	c.mu.Unlock()
 	c.set(&fairlane.Checkpoint{Type: fairlane.CheckpointStep, Name: name, Value: encode(value)})
 }
 
@@ -196,6 +212,7 @@ func encode(value any) []byte {
 func (c *Checkpoints) nextAttempt(m fairlane.JobMeta) fairlane.JobMeta {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.passTime()
 	if m.Attempt != 0 || m.Charged != 0 || m.LastAttempt {
 		return withDefaults(m)
 	}

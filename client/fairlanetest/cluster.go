@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -22,12 +24,29 @@ const firstChildID = 1_000_001
 func (c cluster) SaveCheckpoints(_ context.Context, req *fairlanev1.SaveCheckpointsRequest) (*fairlanev1.SaveCheckpointsResponse, error) {
 	c.saved.mu.Lock()
 	defer c.saved.mu.Unlock()
-	for _, checkpoint := range req.GetCheckpoints() {
-		if err := c.saved.put(&fairlane.Checkpoint{Type: checkpoint.GetType(), Name: checkpoint.GetName(), Value: checkpoint.GetValue()}); err != nil {
+	res := &fairlanev1.SaveCheckpointsResponse{Replay: true, Waits: c.saved.poll(req.GetWaits())}
+	for _, given := range req.GetCheckpoints() {
+		order := c.saved.nextOrder()
+		res.Orders = append(res.Orders, order)
+		checkpoint := &fairlane.Checkpoint{
+			Type: given.GetType(), Name: given.GetName(), Value: given.GetValue(), Output: given.GetOutput(), DurationMs: given.GetDurationMs(),
+			Number: order, Order: order, After: given.GetAfter(), Parent: given.GetParent(), IdleMs: given.GetIdleMs(),
+		}
+		if given.GetType() == fairlanev1.CheckpointType_CHECKPOINT_TYPE_ERROR {
+			c.saved.stepErrors = append(c.saved.stepErrors, checkpoint)
+		} else if err := c.saved.put(checkpoint); err != nil {
 			return nil, err
 		}
 	}
-	return &fairlanev1.SaveCheckpointsResponse{}, nil
+	for _, name := range req.GetEchoed() {
+		echoed := proto.CloneOf(c.saved.find(key{fairlane.CheckpointStep, name}))
+		echoed.Echoed = true
+		_ = c.saved.put(echoed) // its size is unchanged
+	}
+	if req.GetForget() != nil {
+		c.saved.stepErrors = nil
+	}
+	return res, nil
 }
 
 func (c cluster) EnqueueChildren(_ context.Context, req *fairlanev1.EnqueueChildrenRequest) (*fairlanev1.EnqueueChildrenResponse, error) {
@@ -61,7 +80,13 @@ func (c cluster) ListCheckpoints(_ context.Context, req *fairlanev1.ListCheckpoi
 	defer c.saved.mu.Unlock()
 	res := &fairlanev1.ListCheckpointsResponse{}
 	if req.GetName() == "" {
-		res.Checkpoints = slices.Clone(c.saved.list)
+		res.Checkpoints = slices.Concat(c.saved.list, c.saved.stepErrors)
+		for _, w := range c.saved.waits {
+			res.Checkpoints = append(res.Checkpoints, &fairlane.Checkpoint{
+				Type: fairlanev1.CheckpointType_CHECKPOINT_TYPE_WAIT, Name: w.GetName(),
+				Number: w.number, Order: w.order, After: w.GetAfter(), Parent: w.GetParent(), IdleMs: w.GetIdleMs(),
+			})
+		}
 	} else if checkpoint := c.saved.find(key{req.GetType(), req.GetName()}); checkpoint != nil {
 		res.Checkpoints = []*fairlane.Checkpoint{checkpoint}
 	}

@@ -27,7 +27,7 @@ const (
 	Discarded  Outcome = "discarded"   // fairlane.Discard, or arguments or a result that cannot be sent
 	Snoozed    Outcome = "snoozed"     // fairlane.Snooze or fairlane.RateLimited
 	GivenBack  Outcome = "given_back"  // fairlane.GiveBack
-	Suspended  Outcome = "suspended"   // the job waits for its children or a signal
+	Suspended  Outcome = "suspended"   // the job waits for its children, a signal or a sleep
 )
 
 // Progress is one progress report.
@@ -49,7 +49,7 @@ type Recording[R any] struct {
 	Delay time.Duration
 	Limit string
 	// Signal is the signal that a suspended job waits for, with Delay as its timeout. It is empty if
-	// the job waits for its children.
+	// the job waits only for its children, or for a sleep of length Delay.
 	Signal string
 	// Output is everything that the handler wrote.
 	Output string
@@ -76,7 +76,8 @@ func Run[A, R any](ctx context.Context, handler func(context.Context, *fairlane.
 }
 
 // Resume is like [Run], but the job reads and writes saved. Call it again to run the job's next
-// attempt. Unless the job says which attempt it is, the attempts are counted as in a cluster.
+// attempt. Unless the job says which attempt it is, the attempts are counted as in a cluster, except
+// that no step renews them. If the job is suspended and none of its waits is over, its first sleep ends.
 func Resume[A, R any](ctx context.Context, saved *Checkpoints, handler func(context.Context, *fairlane.Job[A]) (R, error), job fairlane.Job[A]) Recording[R] {
 	meta := saved.nextAttempt(job.JobMeta)
 	r := &recorder{ctx: ctx, job: meta}
@@ -85,8 +86,9 @@ func Resume[A, R any](ctx context.Context, saved *Checkpoints, handler func(cont
 
 	got := Recording[R]{Outcome: outcomeOf(report, err), Err: err, WillRetry: meta.WillRetry(err), Cost: meta.Cost}
 	got.Output, got.Progress = r.close()
-	got.Delay = time.Duration(report.GetSnooze().GetDelayMs()+report.GetFailure().GetRetryAfterMs()+report.GetSuspend().GetTimeoutMs()) * time.Millisecond
-	got.Limit, got.Signal = report.GetSnooze().GetLimit(), report.GetSuspend().GetSignal()
+	got.Signal, got.Delay = saved.suspend(report.GetSuspend().GetWaits())
+	got.Delay += time.Duration(report.GetSnooze().GetDelayMs()+report.GetFailure().GetRetryAfterMs()) * time.Millisecond
+	got.Limit = report.GetSnooze().GetLimit()
 	saved.endAttempt(report.GetFailure() != nil && got.Outcome != GivenBack)
 	if report.Cost != nil {
 		got.Cost = report.GetCost()

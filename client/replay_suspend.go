@@ -1,0 +1,176 @@
+package fairlane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// longGrace is how long an attempt with concurrent branches has to be idle before it is suspended.
+const longGrace = time.Second
+
+// busyGrace extends every grace period in a busy process.
+const busyGrace = 30 * time.Millisecond
+
+// idleness decides when an attempt has nothing left to do but wait.
+type idleness struct {
+	// busy counts the requests and open operations, except blocked waits and the steps around them.
+	busy int
+	// parked is true if a shutdown keeps a step from starting. That step counts as blocked.
+	parked bool
+	// blocked numbers the blocked waits in the order in which they blocked.
+	blocked    map[*operation]int
+	blocks     int
+	concurrent bool          // a step's function has run beside another operation
+	hold       time.Duration // the cluster's minimum for overtaken waits
+	nextPoll   time.Time     // zero if no wait is known to be open
+	polling    bool
+}
+
+// suspension is the error of a wait that suspends the job.
+type suspension struct {
+	wait    string // the name of the first wait, or empty for children
+	request *fairlanev1.Suspend
+	// idleSince is set while the handler could turn out to have been busy.
+	idleSince time.Time
+}
+
+func untilChildrenEnd() *suspension { return &suspension{request: &fairlanev1.Suspend{}} }
+
+func (s *suspension) Error() string {
+	switch kind, name, _ := strings.Cut(s.wait, ":"); kind {
+	case "signal":
+		return fmt.Sprintf("fairlane: the job is suspended until it gets the signal %q", name)
+	case "sleep":
+		return fmt.Sprintf("fairlane: the job is suspended until the sleep %q ends", name)
+	}
+	return "fairlane: the job is suspended until its children have ended"
+}
+
+func (s *suspension) Unwrap() []error { return []error{ErrSuspended, ErrSnoozed} }
+
+// setBlocked marks a wait as blocked or not. r.mu is held.
+func (r *resumption) setBlocked(op *operation, blocked bool) {
+	if op.blocked == blocked {
+		return
+	}
+	change := -1
+	if op.blocked = blocked; blocked {
+		r.blocks++
+		change, r.blocked[op], r.active = 1, r.blocks, time.Now()
+	} else {
+		delete(r.blocked, op)
+	}
+	r.busy -= change
+	for step := op.parent; step != nil; step = step.parent {
+		before := step.blockedWaits
+		step.blockedWaits += change
+		if step.running && (before == 0 || step.blockedWaits == 0) {
+			r.busy -= change
+		}
+	}
+}
+
+// blockIfSuspended returns any error but a *suspension. That stands for a wait that the cluster has no
+// open record of, which blocks until the job is suspended.
+func (r *resumption) blockIfSuspended(ctx context.Context, op *operation, err error) error {
+	s, ok := errors.AsType[*suspension](err)
+	if !ok {
+		return err
+	}
+	r.mu.Lock()
+	if op.record != nil {
+		delete(op.record.callers, op)
+	}
+	op.plain = s
+	r.setBlocked(op, true)
+	r.unlock()
+	return r.await(ctx, op)
+}
+
+// watchIdle releases or suspends an attempt that is idle, and otherwise polls. r.mu is held.
+func (r *resumption) watchIdle(a *alarm) {
+	if r.parked && r.busy == 0 {
+		r.claim.cancel(ErrDraining)
+		r.abort(ErrDraining)
+		return
+	}
+	if len(r.blocked) == 0 {
+		return
+	}
+	if r.busy == 0 {
+		if !a.reached(r.active.Add(r.pace.grace)) && !r.concurrent {
+			return
+		}
+		if grace, allOvertaken := r.grace(); a.passed(r.active.Add(grace), busyGrace) {
+			r.suspend(allOvertaken)
+			return
+		}
+	}
+	if !r.polling && !r.nextPoll.IsZero() && a.reached(r.nextPoll) {
+		r.polling, r.nextPoll = true, time.Time{}
+		go r.poll(pollsOf(r.blockedRecords()))
+	}
+}
+
+// grace returns how long the attempt has to be idle. An overtaken wait may have lost a race, and the
+// handler may be working outside a step.
+func (r *resumption) grace() (_ time.Duration, allOvertaken bool) {
+	overtaken := 0
+	for op := range r.blocked {
+		if op.plain == nil && op.record.after < r.delivered {
+			overtaken++
+		}
+	}
+	switch {
+	case overtaken == len(r.blocked):
+		return max(longGrace, r.hold), true
+	case overtaken > 0 || r.concurrent:
+		return longGrace, false
+	}
+	return r.pace.grace, false
+}
+
+// suspend makes all blocked waits return ErrSuspended. r.mu is held.
+func (r *resumption) suspend(allOvertaken bool) {
+	defer r.halt()
+	var plain *operation
+	for op, position := range r.blocked {
+		if op.plain != nil && (plain == nil || position < r.blocked[plain]) {
+			plain = op
+		}
+	}
+	if plain != nil {
+		r.suspended = plain.plain
+		return
+	}
+	records := r.blockedRecords()
+	s := &suspension{wait: records[0].name, request: &fairlanev1.Suspend{}}
+	for _, rec := range records {
+		s.request.Waits = append(s.request.Waits, rec.number)
+	}
+	if r.replayedError {
+		s.request.Skipped = r.skipped()
+	}
+	if allOvertaken {
+		s.idleSince = r.active
+	}
+	r.suspended = s
+}
+
+// wentOn notes that the handler has called an operation, or that it or a step has returned err. After
+// a suspension for overtaken waits, that means that it was not waiting for them. r.mu is held.
+func (r *resumption) wentOn(err error) {
+	s := r.suspended
+	if s == nil || s.idleSince.IsZero() || r.closed {
+		return
+	}
+	if err != nil && (errors.Is(err, ErrSuspended) || strings.Contains(err.Error(), s.Error())) {
+		return
+	}
+	s.request.BusyMs, s.idleSince = time.Since(s.idleSince).Milliseconds(), time.Time{}
+}
