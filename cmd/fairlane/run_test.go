@@ -112,14 +112,14 @@ func TestRunResumesAScript(t *testing.T) {
 		echo "$outline $row $picture $approved"`, "--max-attempts", "1")
 	s.awaitSignalWait(id)
 	s.want(s.fl(exitOK, "job", "get", id), `children +2 of 2 finished`, `checkpoints +4`, `total cost +30`)
-	s.want(s.fl(exitOK, "job", "checkpoints", id), `step +outline .*"1:outline\\n"`, `cursor +row .* -2\n`, `child +cover .*job 2 \(script\)`)
+	s.want(s.fl(exitOK, "job", "checkpoints", id), `step +outline .*"\d+:outline\\n"`, `cursor +row .* -2\n`, `child +cover .*job 2 \(script\)`)
 	s.want(s.fl(exitOK, "job", "why", id), "approved")
 	s.want(s.fl(exitFailed, "job", "run-now", id), "WRONG_STATE")
 	s.want(s.fl(exitUsage, "job", "signal", id, "approved", "yes"), "not valid JSON")
 	s.want(s.fl(exitOK, "job", "signal", id, "unused"), `sent the signal "unused"`)
 	s.want(s.fl(exitOK, "job", "signal", id, "unused", "1"), "keeps its first value")
 	s.want(s.fl(exitOK, "job", "signal", id, "approved", `{"by": "ana"}`, "-o", "json"), `"stored": true`)
-	s.want(s.wait(id, exitOK)+s.file("calls"), `^1:outline -2 tail\nfox {"by":"ana"}\nran\n$`)
+	s.want(s.wait(id, exitOK)+s.file("calls"), `^\d+:outline -2 tail\nfox {"by":"ana"}\nran\n$`)
 
 	s.want(s.fl(exitOK, "job", "attempts", id), `OUTCOME +COST +ERROR`, `suspended +30 `, `succeeded +5 `)
 	s.want(s.fl(exitOK, "job", "list", "--id", id, "--export", "jsonl"), `"attempt_costs":{"1":30,"3":5}`, `"total_cost":35`)
@@ -151,11 +151,10 @@ func TestRunRecordsASuspensionAndFinishesBackgroundSteps(t *testing.T) {
 	s := newScripts(t)
 	s.work("worker", "--kill-after", "1ms")
 	id := s.enqueue(`
-		fairlane run step slow -- sh -c 'echo ran >> calls; until [ -e exiting ]; do sleep 0.01; done; sleep 0.3; echo saved' &
+		fairlane run step slow -- sh -c 'echo ran >> calls; sleep 0.3; echo saved' &
 		until [ -e calls ]; do sleep 0.01; done
 		if fairlane run wait-signal go --within 1h; then wait; exit; else echo $? > statuses; fi
 		fairlane run step later -- touch later || echo $? >> statuses
-		touch exiting
 		exit 100`, "--max-attempts", "1")
 	s.awaitSignalWait(id)
 	s.want(s.file("statuses"), `^75\n75\n$`)

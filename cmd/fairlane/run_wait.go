@@ -128,3 +128,29 @@ again from the top when it arrives or the time is up. After a timeout, the exit 
 	}
 	return cmd
 }
+
+func newRunSleepCmd(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "sleep NAME DURATION", Short: "Wait for a time without a slot", Args: cobra.ExactArgs(2),
+		Long: `Wait until DURATION, at most 30d, has passed since the job first ran this sleep. A duration of 0 or
+less returns immediately. Each sleep of a script needs its own NAME.
+
+If the time is not up, the job is suspended and the exit status is 75. The job's command runs again
+from the top when it is, and does not sleep again.`,
+		Example: `  fairlane run sleep before-reminder 2d`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			length, negative := strings.CutPrefix(args[1], "-")
+			duration, err := input.Duration(length)
+			if err != nil {
+				return usagef("the duration %q: %w", args[1], err)
+			}
+			if negative {
+				duration = 0
+			}
+			_, err = a.askWorker(cmd, resume.Request{Op: resume.Sleep, Name: []byte(args[0]), Timeout: duration}, nil)
+			return err
+		},
+	}
+	cmd.Flags().SetInterspersed(false) // a computed duration can be negative
+	return cmd
+}

@@ -25,6 +25,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
+	"github.com/fairlane-scheduler/fairlane/internal/scripted"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
@@ -85,7 +86,8 @@ processes receive SIGTERM, and SIGKILL after --kill-after. Processes that the co
 are killed when it exits.
 
 SIGTERM starts a graceful shutdown: the worker stops claiming jobs, waits up to --grace for running
-jobs to finish, and releases the rest back to their queues.
+jobs to finish, and releases the rest back to their queues. A job is released sooner if it reaches
+a step of "fairlane run" that has to run.
 
 With --exit-when-idle, the worker exits with status 0 once it has had no job for that long and the
 cluster confirms that no job is ready for it. This never interrupts a job. Delayed jobs, retries in
@@ -115,7 +117,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
-	flags.DurationVar(&f.outputInterval, "output-interval", 250*time.Millisecond, "with --stream: how long output can stay buffered, from 0 to 1m; 0 sends it as soon as the command writes it")
+	flags.DurationVar(&f.outputInterval, "output-interval", 250*time.Millisecond, "how long streamed output can stay buffered, from 0 to 1m; 0 sends it as soon as the command writes it")
 	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment, and let the command enqueue children with it; do not use this with untrusted commands")
 	return cmd
 }
@@ -228,8 +230,8 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		command := command
 		if f.stream {
 			command.Stdout = job.Output()
-			_ = job.SetOutputInterval(f.outputInterval) // checked above
 		}
+		_ = job.SetOutputInterval(f.outputInterval) // checked above
 		return judge.run(ctx, command, jobEnv(environment, job), job)
 	}
 	for _, kind := range kinds {
@@ -251,7 +253,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		case <-time.After(abortLimit):
 		}
 	})()
-	err = worker.Run(ctx)
+	err = worker.Run(scripted.Mark(ctx))
 	close(over)
 	if aborted.Load() {
 		select {} // the process ends with the code of the signal

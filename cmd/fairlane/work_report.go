@@ -34,7 +34,11 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 			e.log.Warn("cannot remove "+reportVariable, "job", job.ID, "err", err)
 		}
 	}()
-	result, err := e.runResumable(ctx, command, append(env, reportVariable+"="+file.Path()), job, file)
+	return e.runResumable(ctx, command, append(env, reportVariable+"="+file.Path()), job, file)
+}
+
+// reportedOutcome returns the outcome of a command that has ended with err.
+func (e *runJudge) reportedOutcome(job *fairlane.RawJob, file report.File, err error) error {
 	reported, invalid := file.Read()
 	if reported.Cost != nil {
 		invalid = errors.Join(invalid, job.SetCost(*reported.Cost))
@@ -46,9 +50,9 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 		}
 	}
 	if reported.Limit != "" {
-		return nil, fairlane.RateLimited(reported.Limit, reported.RetryAfter)
+		return fairlane.RateLimited(reported.Limit, reported.RetryAfter)
 	}
-	return result, e.outcome(err)
+	return e.outcome(err)
 }
 
 // runResumable runs the command with a socket for "fairlane run".
@@ -61,20 +65,18 @@ func (e *runJudge) runResumable(ctx context.Context, command shell.Command, env 
 			_ = job.SetCost(*reported.Cost)
 		}
 	}
-	server, err := resume.Listen(ctx, file.Dir, resume.Attempt{Job: job, ReadCost: readCost, NoChildren: e.noChildren})
+	server, err := resume.Listen(ctx, file.Dir, resume.Attempt{Job: job, ReadCost: readCost, NoChildren: e.noChildren, IsStopped: e.isStopped})
 	if err != nil {
 		e.noSockets.Do(func() {
 			e.log.Warn("cannot create "+resume.Variable+", so fairlane run fails; set TMPDIR to a directory that supports Unix sockets", "err", err)
 		})
-		return command.Run(ctx, append(env, resume.Variable+"="), job.Payload)
+		result, err := command.Run(ctx, append(env, resume.Variable+"="), job.Payload)
+		return result, e.reportedOutcome(job, file, err)
 	}
-	command.Linger = server.AwaitSteps
+	command.OnStart, command.Linger = server.SetStdout, server.AwaitSteps
 	result, err := command.Run(ctx, append(env, resume.Variable+"="+server.Path()), job.Payload)
 	if err := server.Close(); err != nil {
 		e.log.Warn("cannot remove "+resume.Variable, "job", job.ID, "err", err)
 	}
-	if exit, ok := errors.AsType[*shell.ExitError](err); ok && exit.Code == shell.ExitDiscard {
-		err = server.Blame(err)
-	}
-	return result, err
+	return result, server.Blame(e.reportedOutcome(job, file, err), err)
 }

@@ -11,11 +11,13 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -37,32 +39,37 @@ type Attempt struct {
 	ReadCost func()
 	// NoChildren, if it is not nil, is the reason that the command may not enqueue children.
 	NoChildren error
+	// IsStopped reports whether the signal that stops the worker may have caused a failure.
+	IsStopped func(*shell.ExitError) bool
 }
 
 // Server serves the socket of one attempt. It is safe for concurrent use.
 type Server struct {
-	attempt  Attempt
-	listener net.Listener
-	ownDir   string          // empty unless the socket needed a shorter path
-	open     context.Context // done after Close
-	close    context.CancelFunc
-	serving  sync.WaitGroup
+	attempt   Attempt
+	listener  net.Listener
+	ownDir    string          // empty unless the socket needed a shorter path
+	open      context.Context // done after Close
+	close     context.CancelFunc
+	waiting   context.Context // done when the command has exited
+	dropWaits context.CancelFunc
+	serving   sync.WaitGroup
+	stdout    atomic.Pointer[shell.Stdout]
 
 	mu        sync.Mutex
 	children  map[string]fairlane.Child[fairlane.Raw]
 	failed    *fairlane.ChildError // of the latest wait that had one
 	suspended bool
-	// interrupted has the steps whose commands were told of the suspension. If one succeeds all the
-	// same, its output is not the step's value.
-	interrupted map[string]bool
-	steps       int           // that are running or being saved
-	idle        chan struct{} // closed when steps returns to 0
+	running   map[string]*runningStep
+	// justFailed has the errors of steps by exit status, until the next step or wait begins.
+	justFailed map[int]error
+	steps      int           // that are running or being saved
+	idle       chan struct{} // closed when steps returns to 0
 }
 
 // Listen creates the socket in dir, which no other user may be able to enter. ctx is the handler's.
 // The caller must Close the server.
 func Listen(ctx context.Context, dir string, attempt Attempt) (_ *Server, err error) {
-	s := &Server{attempt: attempt, interrupted: map[string]bool{}}
+	s := &Server{attempt: attempt, running: map[string]*runningStep{}, justFailed: map[int]error{}}
 	if len(dir+"/run") > maxSocketPath {
 		if s.ownDir, err = os.MkdirTemp("/tmp", supervise.SocketDirPrefix); err != nil {
 			return nil, err
@@ -74,12 +81,16 @@ func Listen(ctx context.Context, dir string, attempt Attempt) (_ *Server, err er
 	}
 	// A stopped command can still save during --kill-after.
 	s.open, s.close = context.WithCancel(context.WithoutCancel(ctx))
+	s.waiting, s.dropWaits = context.WithCancel(s.open)
 	s.serving.Go(s.accept)
 	return s, nil
 }
 
 // Path returns the path of the socket.
 func (s *Server) Path() string { return s.listener.Addr().String() }
+
+// SetStdout must be called before the command starts.
+func (s *Server) SetStdout(stdout *shell.Stdout) { s.stdout.Store(stdout) }
 
 // Close removes the socket, and waits for the saves that have begun.
 func (s *Server) Close() error {
@@ -91,7 +102,9 @@ func (s *Server) Close() error {
 
 // AwaitSteps waits for the steps that a command has left running in the background, if the job is
 // suspended or the command has failed. They have been paid for, and would otherwise be killed.
+// Waits in the background are dropped.
 func (s *Server) AwaitSteps(ctx context.Context, failed bool) {
+	s.dropWaits()
 	s.mu.Lock()
 	steps, idle, suspended := s.steps, s.idle, s.suspended
 	s.mu.Unlock()
@@ -108,25 +121,6 @@ func (s *Server) AwaitSteps(ctx context.Context, failed bool) {
 	case <-ctx.Done():
 	}
 }
-
-// Blame adds the child that a wait found unsuccessful to a permanent failure of the command, so that
-// a repair of that child retries the job too.
-func (s *Server) Blame(err error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.failed == nil {
-		return err
-	}
-	return &childFailure{err, s.failed}
-}
-
-// childFailure has the text of the command's error, whose stderr already names the child.
-type childFailure struct {
-	error
-	child *fairlane.ChildError
-}
-
-func (f *childFailure) Unwrap() []error { return []error{f.error, f.child} }
 
 func (s *Server) accept() {
 	for s.open.Err() == nil {
@@ -151,28 +145,50 @@ func (s *Server) serve(conn net.Conn) {
 		_ = encoder.Encode(Response{Error: &Error{Message: "the worker cannot read the request: " + err.Error()}})
 		return
 	}
+	ctx, hangUp := context.WithCancel(s.begin(req))
+	defer hangUp()
+	reports := make(chan Request)
+	s.serving.Go(func() {
+		defer hangUp()
+		defer close(reports)
+		for report := (Request{}); decoder.Decode(&report) == nil; report = (Request{}) {
+			select {
+			case reports <- report:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	var res Response
+	var err error
 	if req.Op == Step {
 		defer s.countStep()()
+		res.Values, err = s.step(context.WithoutCancel(ctx), req, encoder, reports)
+	} else {
+		if req.Op.waits() {
+			defer context.AfterFunc(s.waiting, hangUp)()
+		}
+		res.Values, err = s.do(ctx, req)
 	}
-	values, err := s.do(req, func(context.Context) (fairlane.Raw, error) {
-		var done Request
-		err := encoder.Encode(Response{Run: true})
-		if err == nil {
-			err = decoder.Decode(&done)
-		}
-		s.attempt.ReadCost()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.interrupted[string(req.Name)] {
-			return nil, fairlane.ErrSuspended
-		}
-		return done.Value, err
-	})
-	res := Response{Values: values}
 	if err != nil {
-		res = Response{Error: s.record(req, err)}
+		res = s.record(req, err)
 	}
 	_ = encoder.Encode(res) // the command may have been killed
+}
+
+func (op Op) waits() bool { return op == Wait || op == WaitEnded || op == WaitSignal || op == Sleep }
+
+// begin returns the context for a request.
+func (s *Server) begin(req Request) context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if req.Op == Step || req.Op.waits() {
+		clear(s.justFailed)
+	}
+	if step := s.running[req.Within]; step != nil {
+		return step.ctx
+	}
+	return s.open
 }
 
 func (s *Server) countStep() (done func()) {
@@ -191,7 +207,7 @@ func (s *Server) countStep() (done func()) {
 }
 
 // record remembers what an error means for the attempt, and returns it as it is sent.
-func (s *Server) record(req Request, err error) *Error {
+func (s *Server) record(req Request, err error) Response {
 	out := &Error{
 		Message: strings.TrimPrefix(err.Error(), "fairlane: "), Reason: string(fairlane.ReasonOf(err)),
 		Suspended: errors.Is(err, fairlane.ErrSuspended), Permanent: errors.Is(err, fairlane.ErrDiscarded),
@@ -201,21 +217,28 @@ func (s *Server) record(req Request, err error) *Error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if out.Suspended {
-		s.suspended, s.interrupted[req.Within] = true, true
+	if failure, ok := errors.AsType[*StepError](err); ok {
+		s.justFailed[failure.Status] = err
+		return Response{Failure: failure}
+	}
+	exited := s.waiting.Err() != nil
+	s.suspended = s.suspended || out.Suspended && !exited
+	// A release, and a wait that has outlived the script, end a caller as quietly as a suspension.
+	out.Suspended = out.Suspended || errors.Is(err, fairlane.ErrDraining) || exited && errors.Is(err, context.Canceled)
+	if step := s.running[req.Within]; step != nil && out.Suspended {
+		step.interrupted = true
 	}
 	if child, ok := errors.AsType[*fairlane.ChildError](err); ok {
 		s.failed = child
 	}
-	return out
+	return Response{Error: out}
 }
 
-func (s *Server) do(req Request, run func(context.Context) (fairlane.Raw, error)) ([][]byte, error) {
-	ctx, job, name := s.open, s.attempt.Job, string(req.Name)
+func (s *Server) do(ctx context.Context, req Request) ([][]byte, error) {
+	job, name := s.attempt.Job, string(req.Name)
 	switch req.Op {
-	case Step:
-		value, err := fairlane.Step(ctx, job, name, run)
-		return [][]byte{value}, err
+	case Sleep:
+		return nil, fairlane.Sleep(ctx, job, name, req.Timeout)
 	case Save:
 		s.attempt.ReadCost()
 		return nil, fairlane.Save(ctx, job, name, fairlane.Raw(req.Value))
@@ -228,9 +251,9 @@ func (s *Server) do(req Request, run func(context.Context) (fairlane.Raw, error)
 	case Key:
 		return [][]byte{[]byte(job.StepKey(name) + "\n")}, nil
 	case Enqueue:
-		return nil, s.enqueue(name, req)
+		return nil, s.enqueue(ctx, name, req)
 	case Wait, WaitEnded:
-		return s.wait(req)
+		return s.wait(ctx, req)
 	case WaitSignal:
 		value, err := fairlane.WaitForSignal[fairlane.Raw](ctx, job, name, req.Timeout)
 		return [][]byte{value}, err
@@ -238,7 +261,7 @@ func (s *Server) do(req Request, run func(context.Context) (fairlane.Raw, error)
 	return nil, fmt.Errorf("the worker does not know the request %q; the worker and its command must use the same release", req.Op)
 }
 
-func (s *Server) enqueue(name string, req Request) error {
+func (s *Server) enqueue(ctx context.Context, name string, req Request) error {
 	if s.attempt.NoChildren != nil {
 		return s.attempt.NoChildren
 	}
@@ -258,7 +281,7 @@ func (s *Server) enqueue(name string, req Request) error {
 		}
 		options = append(options, fairlane.AfterJobs(after...))
 	}
-	child, err := fairlane.EnqueueChild(s.open, s.attempt.Job, name, given.GetKind(), nil, options...)
+	child, err := fairlane.EnqueueChild(ctx, s.attempt.Job, name, given.GetKind(), nil, options...)
 	if err != nil {
 		return err
 	}
@@ -275,32 +298,32 @@ func (s *Server) enqueue(name string, req Request) error {
 func (s *Server) find(names []string) ([]fairlane.Child[fairlane.Raw], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.suspended { // which is why a child may be missing
-		return nil, fairlane.ErrSuspended
-	}
 	children := make([]fairlane.Child[fairlane.Raw], len(names))
 	for i, name := range names {
 		if children[i] = s.children[name]; children[i].ID == 0 {
+			if s.suspended { // which is why it is missing
+				return nil, fairlane.ErrSuspended
+			}
 			return nil, fairlane.Discard(fmt.Errorf("this attempt has not enqueued a child named %q; run \"fairlane run enqueue\" for it in every attempt, outside any step", name))
 		}
 	}
 	return children, nil
 }
 
-func (s *Server) wait(req Request) ([][]byte, error) {
+func (s *Server) wait(ctx context.Context, req Request) ([][]byte, error) {
 	children, err := s.find(req.Children)
 	if err != nil {
 		return nil, err
 	}
 	values := make([][]byte, len(children))
 	if req.Op == Wait {
-		results, err := fairlane.WaitFor(s.open, s.attempt.Job, children...)
+		results, err := fairlane.WaitFor(ctx, s.attempt.Job, children...)
 		for i, result := range results {
 			values[i] = result
 		}
 		return values, err
 	}
-	jobs, err := fairlane.WaitForEnded(s.open, s.attempt.Job, children...)
+	jobs, err := fairlane.WaitForEnded(ctx, s.attempt.Job, children...)
 	for i, job := range jobs {
 		if values[i], err = proto.Marshal(job); err != nil {
 			break

@@ -4,7 +4,6 @@ package shell
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -41,6 +40,8 @@ type Command struct {
 	Grace time.Duration
 	// Stdout also gets the command's standard output, as it comes; nil: nobody does. When it fails, so does the run.
 	Stdout io.Writer
+	// OnStart, if set, gets the reader of stdout just before the command starts.
+	OnStart func(*Stdout)
 	// Stderr also gets the command's error output, as it comes.
 	Stderr io.Writer
 	// OnAbort registers what kills the run when this process is told to end at once, until the function given back is called; nil: nothing does.
@@ -78,7 +79,6 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	var result bounded
 	var tail tail
 	cmd := &exec.Cmd{Env: env, Stdin: bytes.NewReader(payload), WaitDelay: time.Second}
 	stdout, err := cmd.StdoutPipe()
@@ -90,6 +90,11 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 		stdout.Close()
 		return nil, &StartError{Argv: c.Argv, Err: err}
 	}
+	out := &Stdout{ID: FileID(cmd.Stdout), stream: c.Stdout}
+	out.pipe, _ = stdout.(*os.File).SyscallConn() // it fails only for a nil file
+	if c.OnStart != nil {
+		c.OnStart(out)
+	}
 	tree, err := startTree(cmd, path, c.Argv)
 	if err != nil {
 		stdout.Close()
@@ -99,16 +104,9 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	if c.OnAbort != nil {
 		defer c.OnAbort(tree.kill)()
 	}
-	out := io.Writer(&result)
-	if c.Stdout != nil {
-		out = io.MultiWriter(&result, c.Stdout)
-	}
 	var copying sync.WaitGroup
-	var unread error
 	copying.Go(func() {
-		if _, err := io.Copy(out, stdout); !errors.Is(err, os.ErrClosed) {
-			unread = err
-		}
+		out.readAll()
 		stdout.Close() // after an error the command is told by SIGPIPE
 	})
 	copying.Go(func() { _, _ = io.Copy(io.MultiWriter(&tail, careless{c.Stderr}), stderr) })
@@ -134,12 +132,8 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 			return nil, &StartError{Argv: c.Argv, Err: why}
 		}
 		return nil, exitError(end.status, tail.text())
-	case unread != nil:
-		return nil, unread
-	case result.over:
-		return nil, ErrResultTooLarge
 	}
-	return result.kept.Bytes(), nil
+	return out.outcome()
 }
 
 // await the end of the command, and for up to Grace the end of its output, which closes read: what
