@@ -81,6 +81,8 @@ def dump_model(model: Any, *, by_name: bool) -> Any:
     if not hasattr(model, "model_dump"):
         return json.loads(model.json(by_alias=not by_name))
     options = {"by_alias": False, "round_trip": True} if by_name else {"by_alias": True}
+    if any(getattr(model, "__pydantic_generic_metadata__", {}).values()):
+        options["warnings"] = False  # a library can leave the type argument out, as openai does for parsed completions
     try:
         return model.model_dump(mode="json", **options)
     except (TypeError, ValueError):

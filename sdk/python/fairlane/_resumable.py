@@ -37,12 +37,13 @@ class Resumable:
     _sink: Sink
     _warn: Warn
     _pid = 0  # of the process that runs the attempt
+    _thread = 0  # that calls the handler
     _middleware: Sequence[Middleware] = ()
     _resume: Resume | None = None  # most jobs never need one
     _preamble: bytearray | None = None  # the start of the output, until there is a Resume
 
     def _resuming(self) -> Resume:
-        return self._resume or vars(self).setdefault("_resume", Resume(self._sink, self._pid, bytes(self._preamble or b"")))
+        return self._resume or vars(self).setdefault("_resume", Resume(self._sink, self._pid, self._thread, bytes(self._preamble or b"")))
 
     def _blocking(self, method: str) -> Resume:
         with contextlib.suppress(RuntimeError):

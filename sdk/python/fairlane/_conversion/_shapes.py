@@ -64,7 +64,7 @@ def _collection(value: Any) -> str:
     return next((name for name, cls in _COLLECTIONS.items() if isinstance(value, cls)), "")
 
 
-def _keys(cls: Any) -> dict[str, str]:
+def alias_keys(cls: Any) -> dict[str, str]:
     """Return the JSON keys of a model's fields that have an alias."""
     return {name: one.serialization_alias for name, one in getattr(cls, "model_fields", {}).items() if one.serialization_alias}
 
@@ -115,7 +115,7 @@ def _describe(value: Any, plain: Any, classes: Classes) -> Shape:
             if isinstance(read, cls) and not difference(value, read):
                 return ["class", classes.name(cls)]
     if is_record(value) and isinstance(plain, dict):
-        keys = {name: key for name, key in _keys(cls).items() if key in plain}
+        keys = {name: key for name, key in alias_keys(cls).items() if key in plain}
         shapes = {name: describe(one, plain[keys.get(name, name)], classes) for name, one in fields_of(value).items()}
         return ["fields", classes.name(cls), {name: shape for name, shape in shapes.items() if shape}]
     if isinstance(value, Mapping) and isinstance(plain, list):
@@ -170,7 +170,7 @@ def _rebuild(plain: Any, shape: list[Any], classes: Classes) -> Any:
     cls = classes.find(shape[1])
     if kind == "class":
         return Reader().read(plain, cls, "value") if cls else with_attributes(plain, shape)
-    names = {key: name for name, key in _keys(cls).items()}
+    names = {key: name for name, key in alias_keys(cls).items()}
     fields: Any = {names.get(key, key): rebuild(one, shape[2].get(names.get(key, key)), classes) for key, one in plain.items()}
     return _construct(cls, fields) if cls else ObjectDict.of(plain, SimpleNamespace(**fields), shape)
 

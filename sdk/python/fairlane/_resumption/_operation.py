@@ -15,6 +15,8 @@ from ._checkpoints import Record
 
 T = TypeVar("T")
 
+TICK = 0.0025  # seconds
+
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
     """Return the calling thread's event loop, if it is running."""
@@ -56,6 +58,7 @@ class Operation:
         self.interrupted = False  # its function has received a suspension
         self.tainted = False  # its function has received the error that fails the attempt
         self.cancelled = False
+        self._lingering: dict[str, tuple[object, float, float]] = {}  # by reason: the event, the seconds counted, and when
         self._woken = threading.Event()
 
     def ancestors(self) -> Iterator[Operation]:
@@ -69,6 +72,17 @@ class Operation:
     def position(self) -> Message:
         """Return the fields that record when the handler called it."""
         return {"after": str(self.after), "parent": self.parent.key if self.parent else "", "idleMs": str(self.idle_ms)}
+
+    def linger(self, reason: str, event: object, seconds: float) -> float:
+        """Return the next sleep of a short pause for the handler's other branches, or 0 at its end. A new ``event`` restarts it.
+
+        Each sleep counts for at most TICK, because whatever stalls the caller, such as a busy CPU, also stalls those branches.
+        """
+        now = clock()
+        previous, counted, at = self._lingering.get(reason, (event, 0.0, now))
+        counted = counted + min(now - at, TICK) if previous == event else 0.0
+        self._lingering[reason] = event, counted, now
+        return min(max(seconds - counted, 0), TICK)
 
     def is_stranded(self) -> bool:
         """Report whether its event loop has stopped."""

@@ -37,14 +37,14 @@ T = TypeVar("T")
 PATIENCE = 60.0  # seconds for which the steps that are still running can delay the report of a failure
 POLL = 0.01  # seconds
 THREADS = 16  # concurrent requests of one async handler
-GRACE = 0.05  # seconds of idleness before a handler without concurrent branches is suspended
+GRACE = 0.04  # seconds of idleness before a handler without concurrent branches is suspended
 
 
 class Resume:
     """Created on an attempt's first use of checkpoints. ``preamble`` is the output so far. Thread-safe."""
 
-    def __init__(self, sink: Sink, pid: int, preamble: bytes) -> None:
-        self.sequencer = Sequencer()
+    def __init__(self, sink: Sink, pid: int, thread: int, preamble: bytes) -> None:
+        self.sequencer = Sequencer(thread)
         self.journal = Journal(sink, pid, self.sequencer)
         self.transcript = Transcript(preamble)
         self.classes = Classes()

@@ -21,10 +21,12 @@ from ._history import History, key_hash
 from ._operation import Operation
 
 RIVAL_PATIENCE = 0.1  # seconds beyond its recorded idle time in which the handler must call the other side of a race
+THREAD_PATIENCE = 1.0  # the same for threads, which can take much longer to start
 MIN_TIMER_MS = 5  # of idle time, from which a timer may have caused a call
 MAX_TIME_SAVED = 60.0  # seconds
 THREAD_REACTION = 0.05  # seconds in which threads react to an outcome, divided by the number of queued outcomes
-LOOP_REACTION = 32  # iterations in which an event loop does; each nested task, gather or wait takes up to three
+MAX_REACTION = 2.0  # seconds that this can take on a busy machine
+LOOP_REACTION = 32  # iterations in which an event loop reacts; each nested task, gather or wait takes up to three
 
 _ids = itertools.count(1)
 
@@ -32,7 +34,8 @@ _ids = itertools.count(1)
 class Sequencer:
     """``lock`` guards its state and that of its operations. The caller holds it, except for ``until`` and ``request``."""
 
-    def __init__(self) -> None:
+    def __init__(self, thread: int) -> None:
+        self._thread = thread  # that runs the handler, or 0 if that is unknown
         self.id = next(_ids)
         self.lock = threading.RLock()
         self.history = History()
@@ -40,7 +43,7 @@ class Sequencer:
         self.active: dict[Operation, None] = {}
         self.started: set[Operation] = set()  # the active steps whose functions have been called
         self.blocked: OrderedDict[Operation, None] = OrderedDict()  # open waits; the first one polls for all
-        self.concurrent = False  # a function has run beside another operation
+        self.concurrent = False  # a function has run beside another operation, or the handler has branched into threads
         self.delivered = 0  # the highest order
         self.last = 0  # the latest order
         self.began = clock()
@@ -78,6 +81,7 @@ class Sequencer:
         operation.after, operation.turns = self.delivered, self._turns
         operation.idle_ms, self._progressed = int((now - self._progressed) * 1000), now
         self.concurrent |= len(self.started) > len(list(operation.ancestors()))
+        self.concurrent |= not operation.loop and self._thread not in (0, operation.caller)
         if self._receiver and not operation.loop and self._receiver.caller == operation.caller:
             self._receiver = None
         self.count_call(operation)
@@ -235,7 +239,8 @@ class Sequencer:
         while rival := self.history.rival(record, self.delivered):
             # The timer that led to the rival may have started before the replayed steps, which take no time now.
             saved = min(self._time_saved, MAX_TIME_SAVED) if rival.idle_ms >= MIN_TIMER_MS else 0
-            left = self._progressed + rival.idle_ms / 1000 + saved + RIVAL_PATIENCE - clock()
+            left = self._progressed + rival.idle_ms / 1000 + saved - clock()
+            left = left if left > 0 else operation.linger("rival", self._progressed, RIVAL_PATIENCE if operation.loop else THREAD_PATIENCE)
             if left > 0:
                 self._held = True
                 return left
@@ -251,7 +256,10 @@ class Sequencer:
         receiver = self._receiver
         if not receiver or operation.turns == self._turns or receiver.is_stranded():
             return 0
-        return math.inf if receiver.loop else self._received + THREAD_REACTION / max(len(self._queued), 1) - clock()
+        if receiver.loop:
+            return math.inf
+        pause = THREAD_REACTION / max(len(self._queued), 1)
+        return operation.linger("reaction", self._turns, pause) if clock() - self._received < MAX_REACTION else 0
 
     def deliver(self, operation: Operation) -> None:
         """Note that the handler is getting an outcome."""

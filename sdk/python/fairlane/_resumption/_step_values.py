@@ -22,7 +22,7 @@ from .._conversion._equality import _model_class, difference
 from .._conversion._hints import function_of, resolve
 from .._conversion._object_dict import ObjectDict
 from .._conversion._payloads import MAX_CHECKPOINT
-from .._conversion._shapes import Shape, describe, fields_of, flatten, is_record, item_shape, rebuild, with_attributes
+from .._conversion._shapes import Shape, alias_keys, describe, fields_of, flatten, is_record, item_shape, rebuild, with_attributes
 from .._conversion._values import Chosen, read_result
 from .._errors import InvalidArgument
 from ._cursors import encode
@@ -64,7 +64,9 @@ def dump(name: str, value: Any, annotation: Any, classes: Classes) -> Chosen:
             return Chosen(to_text(plain, "value").encode() + _trailer(describe(value, plain, classes), exact=True))
         raise
     with contextlib.suppress(Exception):  # the JSON is still worth saving
-        if (change or _has_objects(value)) and not isinstance(value, (bytes, bytearray)):
+        if isinstance(value, (bytes, bytearray)):
+            return Chosen(data, change if load(data, annotation, classes) != value else "")
+        if change or _has_objects(value):
             shape = describe(value, json.loads(data), classes)
             shaped = data + _trailer(shape, exact=False)
             loaded = load(shaped, annotation, classes)
@@ -134,6 +136,7 @@ def _complete(read: Any, plain: Any, shape: Shape, classes: Classes) -> Any:
     if _model_class(read) is not _model_class(original) or kind == "class":
         return original
     for name, one in fields_of(read).items():
-        if name in shape[2] and isinstance(plain, dict) and name in plain:
-            object.__setattr__(read, name, _complete(one, plain[name], shape[2][name], classes))
+        if name in shape[2] and isinstance(plain, dict):
+            saved = plain.get(alias_keys(type(read)).get(name), plain.get(name))
+            object.__setattr__(read, name, _complete(one, saved, shape[2][name], classes))
     return read

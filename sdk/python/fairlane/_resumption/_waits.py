@@ -88,10 +88,9 @@ class Wait:
             return poll
         overtaken = [sequencer.delivered > record.after for record in waits.values()]
         if any(overtaken) or sequencer.concurrent:
-            grace = max(BUSY_GRACE, resume.journal.hold if all(overtaken) else 0)
+            left = sequencer.changed + max(BUSY_GRACE, resume.journal.hold if all(overtaken) else 0) - clock()
         else:
-            grace, poll = resume.grace, math.inf
-        left = sequencer.changed + grace - clock()
+            left, poll = operation.linger("idle", sequencer.changed, resume.grace), math.inf
         if left > 0 and not operation.blocks_loop:
             return min(left, poll)
         resume.suspend(self._suspension(waits, all(overtaken)))

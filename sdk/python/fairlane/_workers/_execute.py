@@ -7,6 +7,7 @@ import builtins
 import functools
 import inspect
 import os
+import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
@@ -42,7 +43,7 @@ def execute(
     ``wait_for`` runs an awaitable on an event loop. ``warn`` is the worker's; without one, each task warns once.
     """
     run._retries, run._warn = functools.partial(_is_retried, task), warn or task._once.warn
-    run._pid, run._middleware = os.getpid(), middleware
+    run._pid, run._thread, run._middleware = os.getpid(), threading.get_ident(), middleware
     token = current_run.set(run)
     try:
         if inspect.iscoroutinefunction(task.handler):
@@ -60,7 +61,7 @@ def execute(
 async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> Outcome:
     """Like ``execute``, for an ``async def`` handler on the caller's event loop. Cancellation propagates."""
     run._retries, run._warn = functools.partial(_is_retried, task), task._once.warn
-    run._pid, run._middleware = os.getpid(), middleware
+    run._pid, run._thread, run._middleware = os.getpid(), threading.get_ident(), middleware
     token = current_run.set(run)
     try:
         result = await _attempt_async(task, message, run, middleware)
