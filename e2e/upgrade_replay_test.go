@@ -17,7 +17,7 @@ import (
 
 // keysScript prints the attempt and the key of a step before a wait, and of one after it.
 const keysScript = `
-step() { "$FL" run step "$1" -- sh -c 'printf "%s %s;" "$FAIRLANE_ATTEMPT" "$FAIRLANE_STEP_KEY"'; }
+step() { "$FL" run step "$1" -- printf '%s %s;' "$FAIRLANE_ATTEMPT" "$("$FL" run key "$1")"; }
 step before
 "$FL" run wait-signal go --within 1h >/dev/null
 step after`

@@ -32,6 +32,9 @@ const (
 var support = fairlane.Define[string, string]("support")
 
 func TestMain(m *testing.M) {
+	if err := os.Chdir(".."); err != nil { // the harness builds the server from e2e
+		panic(err)
+	}
 	code := m.Run()
 	harness.RemoveBinary()
 	os.Exit(code)
@@ -53,7 +56,7 @@ func TestAgentsUnderChaos(t *testing.T) {
 	for name, command := range map[string][]string{
 		"openai":    {python, "-m", "fairlane", "worker", "refund_agent", "--lanes", "default:4", "--take-over", "--worker-name"},
 		"langgraph": {python, "-m", "fairlane", "worker", "refund_graph", "--lanes", "default:4", "--take-over", "--worker-name"},
-		"ai":        {"node", "../../sdk/js/build/agent.mjs"},
+		"ai":        {"node", "../sdk/js/build/agent.mjs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -107,7 +110,7 @@ func startService(ctx context.Context, t *testing.T, command []string) *service 
 	}
 	s.env = append(os.Environ(), "FAIRLANE_ENDPOINTS="+strings.Join(s.cluster.Addresses(), ","),
 		"FAIRLANE_API_KEY="+key("agents", fairlanev1.Role_ROLE_WORKER, "u0", "u1"), "OPENAI_BASE_URL="+server.URL, "no_proxy=127.0.0.1",
-		"PYTHONPATH=../../sdk/python:../../sdk/python/examples")
+		"PYTHONPATH=../sdk/python:../sdk/python/examples")
 	var err error
 	s.payments, err = os.OpenFile(filepath.Join(t.TempDir(), "payments"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	must(t, err)
