@@ -19,9 +19,11 @@ type record struct {
 	listed               *Checkpoint // nil for a wait that this attempt began
 	number, order, after uint64
 	// due is after, without the outcomes inside steps that will be skipped.
-	due    uint64
-	called bool
-	shown  bool // its output has been written
+	due uint64
+	// received is true if an earlier attempt is known to have gone on from the outcome.
+	received bool
+	called   bool
+	shown    bool // its output has been written
 
 	// The rest is for waits.
 	callers   map[*operation]bool // that have no outcome yet
@@ -69,6 +71,9 @@ func (h *history) index(saved map[checkpointKey]*Checkpoint) {
 		}
 	}
 	for _, rec := range h.expected {
+		if before := h.byOrder[rec.after]; before != nil {
+			before.received = true
+		}
 		rec.due = rec.after
 		if order, hidden := visibleBefore[rec.after]; hidden {
 			rec.due = order

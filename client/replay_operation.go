@@ -1,6 +1,7 @@
 package fairlane
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"crypto/sha256"
@@ -42,6 +43,7 @@ type operation struct {
 // scope is the handler, or the function of one step.
 type scope struct {
 	calls  map[string]int // by the step's name
+	began  time.Time      // of the first call
 	active time.Time      // of the latest call or outcome
 	open   int            // operations that have not ended
 }
@@ -60,12 +62,21 @@ func (op *operation) parentKey() string {
 	return op.parent.key
 }
 
+// A call that follows a pause beside an open operation may come from the handler's own timer. That
+// can have started several steps ago, and those take no time in a replay.
+const (
+	minTimerIdle = 2 * time.Millisecond
+	maxTimerIdle = time.Minute
+)
+
 // newOperation registers a call, which must be passed to end. r.mu is held.
 func (r *resumption) newOperation(ctx context.Context) *operation {
 	op := &operation{parent: r.enclosingStep(ctx), after: r.delivered, seen: r.deliveries, wake: make(chan struct{}, 1)}
 	s, now := r.scopeOf(op), time.Now()
-	if !s.active.IsZero() {
-		op.idle = now.Sub(s.active)
+	s.began = cmp.Or(s.began, now)
+	op.idle = now.Sub(cmp.Or(s.active, now))
+	if op.idle >= minTimerIdle && s.open > 0 {
+		op.idle = max(op.idle, min(now.Sub(s.began), maxTimerIdle))
 	}
 	s.active, r.active = now, now
 	s.open++

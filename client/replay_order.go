@@ -25,10 +25,6 @@ const (
 	maxReorders = 3
 	// maxNewHold limits how long a record that a deploy has moved can delay a new outcome.
 	maxNewHold = 5 * time.Second
-	// A call after a pause of minTimerIdle may come from the handler's own timer. Replayed steps take no
-	// time, so such a timer fires later in a replay, by at most maxTimerDelay.
-	minTimerIdle  = 2 * time.Millisecond
-	maxTimerDelay = time.Minute
 	// A busy process extends a pause by busyFactor times its length, and any period by at most maxBusyDelay.
 	busyFactor   = 25
 	maxBusyDelay = 200 * time.Millisecond
@@ -51,7 +47,6 @@ type sequencer struct {
 	active             time.Time     // of the latest call or outcome
 	reacted            time.Time     // when the handler has probably reacted to the latest outcome
 	reactExtra         time.Duration // how much later that can be in a busy process
-	skippedTime        time.Duration // that the replayed steps originally took
 	timer              *time.Timer
 }
 
@@ -157,9 +152,6 @@ func (r *resumption) hasReacted(op *operation, a *alarm) bool {
 func (r *resumption) noteDelivery(op *operation) {
 	r.delivering, r.last, r.delivered = nil, op.order, max(r.delivered, op.order)
 	r.deliveries++
-	if op.record != nil {
-		r.skippedTime += time.Duration(op.record.listed.GetDurationMs()) * time.Millisecond
-	}
 	if !r.hasRivals(op) {
 		return
 	}
@@ -198,6 +190,7 @@ func (r *resumption) missingRival(op *operation, a *alarm) *record {
 				return before
 			}
 			r.reorders++
+			delete(r.byOrder, before.order)
 		}
 	}
 	for ; len(r.expected) > 0; r.expected = r.expected[1:] {
@@ -205,13 +198,10 @@ func (r *resumption) missingRival(op *operation, a *alarm) *record {
 		if rival.called || rival.order > 0 && rival.order <= after {
 			continue
 		}
-		if rival.due > r.delivered || rival.after >= op.order {
+		if rival.due > max(r.delivered, after) || rival.after >= op.order {
 			break
 		}
 		idle := time.Duration(rival.listed.GetIdleMs()) * time.Millisecond
-		if idle >= minTimerIdle {
-			idle += min(r.skippedTime, maxTimerDelay)
-		}
 		if op.record == nil || op.record.listed == nil {
 			idle = min(idle, maxNewHold)
 		}

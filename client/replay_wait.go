@@ -68,6 +68,9 @@ func (r *resumption) wait(ctx context.Context, wait *fairlanev1.NewWait, read fu
 	defer r.end(op)
 	steady, cancel := until(context.WithoutCancel(ctx), r.attempt)
 	defer cancel()
+	if op.record.received { // the handler's own deadline must not take it back
+		ctx = steady
+	}
 	if err := r.catchUp(steady, op); err != nil {
 		return err
 	}
@@ -93,6 +96,9 @@ func (r *resumption) wait(ctx context.Context, wait *fairlanev1.NewWait, read fu
 			return r.failAttempt(err)
 		}
 		err := read(steady, true)
+		if errors.Is(err, ErrStore) {
+			return r.failAttempt(err)
+		}
 		if !errors.Is(err, ErrSuspended) {
 			return err
 		}
@@ -129,7 +135,7 @@ func (r *resumption) callWait(ctx context.Context, name string) *operation {
 	rec := r.records[key]
 	op.record, rec.called = rec, true
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil && !rec.received:
 	case rec.order > 0:
 		r.queue(op, rec.order, r.sequence)
 	default:

@@ -331,6 +331,7 @@ func TestGoSDKReplaysTheLargestJob(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	g := newGoResume(t, harness.Start(t, harness.Options{Nodes: 1, Plain: true}))
+	g.ctx = t.Context() // a slow disk needs minutes
 	g.config.Store = fairlane.DirectoryStore(t.TempDir())
 	for size, concurrency := range map[int]int{300: 10_000, 12_000: 16} {
 		var calls atomic.Int32

@@ -94,3 +94,45 @@ func TestSleepChecksItsArguments(t *testing.T) {
 		}
 	}
 }
+
+// A deadline that passes during a suspension does not take back a signal that arrived in time.
+func TestAReceivedSignalIgnoresTheContext(t *testing.T) {
+	var saved fairlanetest.Checkpoints
+	saved.Signal("approved", nil)
+	for _, left := range []time.Duration{time.Hour, 0} {
+		got := resume(t.Context(), &saved, func(ctx context.Context, job *plainJob) error {
+			ctx, cancel := context.WithTimeout(ctx, left)
+			defer cancel()
+			_, err := fairlane.WaitForSignal[any](ctx, job, "approved", time.Hour)
+			return errors.Join(err, step(ctx, job, "execute", 1))
+		})
+		if got.Err != nil {
+			t.Errorf("with %v left: %v", left, got.Err)
+		}
+	}
+}
+
+func TestATimerBeatsSeveralStepsInAReplayToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var saved fairlanetest.Checkpoints
+		for range 2 {
+			resume(t.Context(), &saved, func(ctx context.Context, job *plainJob) (err error) {
+				done := make(chan struct{})
+				go func() {
+					defer close(done)
+					for i := range 5 {
+						_, _ = fairlane.Step(ctx, job, fmt.Sprint(i), func(context.Context) (any, error) { return <-time.After(2 * time.Second), nil })
+					}
+				}()
+				select {
+				case <-done:
+					t.Errorf("the steps won attempt %d", job.Attempt)
+				case <-time.After(7 * time.Second):
+					err = step(ctx, job, "fallback", 1)
+				}
+				<-done
+				return err
+			})
+		}
+	})
+}
