@@ -6,8 +6,14 @@ import type { Recorded, Records } from "./records.js";
 const patienceMs = 100;
 /** maxTimerMs is the longest timer around several operations that a replay waits for. */
 const maxTimerMs = 60_000;
-/** A fake's turn is this many microtasks, so that advancing its clock runs a handler as far as it can go. */
-const fakeTurn = 200;
+
+/** afterMicrotasks resolves when no microtask is left. Fake timers replace nextTick, and mark it with a clock. */
+async function afterMicrotasks(): Promise<void> {
+  await Promise.resolve();
+  await new Promise((resolve) =>
+    "clock" in Reflect.get(process, "nextTick") ? setImmediate(resolve) : process.nextTick(resolve),
+  );
+}
 
 interface Outcome {
   order: number;
@@ -36,7 +42,6 @@ export class Sequencer {
   private readonly starting: (() => void)[] = [];
   private pumping = false;
   private holds = true;
-  private wakes = 0;
   private timer: NodeJS.Timeout | undefined;
 
   constructor(
@@ -63,8 +68,7 @@ export class Sequencer {
   /** touch notes that the handler is active. */
   touch(): void {
     this.busyAt = this.activeAt = performance.now();
-    if (!this.isReacting)
-      void Promise.resolve().then(() => process.nextTick(() => (this.isReacting = false)));
+    if (!this.isReacting) void afterMicrotasks().then(() => (this.isReacting = false));
     this.isReacting = true;
     this.wake();
   }
@@ -109,17 +113,13 @@ export class Sequencer {
   }
 
   wake(): void {
-    this.wakes++;
     if (!this.pumping) void this.pump();
   }
 
   /** turn resolves when the handler has reacted to everything so far. */
-  async turn(): Promise<void> {
-    if (!this.isFake) return await new Promise((resolve) => setImmediate(resolve));
-    for (let seen; seen !== this.wakes;) {
-      seen = this.wakes;
-      for (let i = 0; i < fakeTurn; i++) await Promise.resolve();
-    }
+  turn(): Promise<void> {
+    // Advancing a fake's clock runs a handler as far as it can go without I/O.
+    return this.isFake ? afterMicrotasks() : new Promise((resolve) => setImmediate(resolve));
   }
 
   private insert(outcome: Outcome): void {
