@@ -11,11 +11,11 @@ export interface Args {
   mode?: string;
 }
 
-const pay = <T>({ log }: Args, call: string, value: T): T => {
+export const pay = <T>({ log }: Args, call: string, value: T): T => {
   appendFileSync(log, call + "\n");
   return value;
 };
-const isSet = ({ log }: Args, name: string): boolean => existsSync(`${log}.${name}`);
+export const isSet = ({ log }: Args, name: string): boolean => existsSync(`${log}.${name}`);
 
 export const draw = task<Args & { text: string }, string>("draw", { maxAttempts: 1 });
 const raw = task<null, Uint8Array>("raw", { result: "bytes" });
@@ -93,7 +93,7 @@ export default {
     for (const [name, value] of Object.entries(all))
       got[name] = await run.step(name, () => pay(args, name, value));
     assert.deepEqual(got, { ...all, date: "1970-01-01T00:00:00.000Z" });
-    const own = new RangeError("not saved");
+    const own = new RangeError("forgotten");
     await assert.rejects(
       run.step("flaky", () => Promise.reject(own)),
       (error) => error === own,
@@ -116,18 +116,15 @@ export default {
 
   impatient: (_: Args, run: ResumableRun) => run.waitForSignal("never", { timeoutMs: 1 }),
 
-  /** swallow catches its suspension while a step is running, and then returns or throws. */
+  /** swallow waits beside a running step, catches its suspension, and then returns or throws. */
   async swallow(args: Args, run: ResumableRun) {
-    let suspended!: () => void;
-    const caught = new Promise<void>((resolve) => (suspended = resolve));
-    const slow = run.step("slow", () => caught.then(() => setTimeout(50)).then(() => pay(args, "slow", 1)));
+    const slow = run.step("slow", () => setTimeout(50).then(() => pay(args, "slow", 1)));
     const inner = () =>
       run.waitForSignal("go", day).catch((error: unknown) => {
         assert(error instanceof Suspended && run.willRetry(error));
         return "fallback";
       });
     const value = await run.step("wrapped", inner).catch(() => undefined);
-    suspended();
     if (value !== undefined) return [await slow, value];
     const later = await Promise.allSettled([
       run.step("later", () => pay(args, "later", 1)),

@@ -85,7 +85,7 @@ export const programs: Record<string, (w: World) => Promise<void>> = {
     await assert.rejects(job.signal("other"), fails("WRONG_STATE"));
   },
 
-  async "a step returns the same decoded value in every attempt, and an error is not saved"(w) {
+  async "a step returns the same decoded value in every attempt, and a failure forgets its error"(w) {
     const job = await w.start("values");
     assert.deepEqual(await job.wait(), ["ok", 2, "short"]);
     assert.match((await job.attempts())[0]!.error!, /again/);
@@ -142,7 +142,8 @@ export const programs: Record<string, (w: World) => Promise<void>> = {
     assert.deepEqual([failed.charged, failed.failedChild], [1, (await w.children(job))[1]!.id]);
     w.calls();
     writeFileSync(w.log + ".fixed", "");
-    assert.deepEqual(await (await job.retry()).wait(), [`${job.id}:key`, "GOOD", "BAD"]);
+    const key = (await job.checkpoints({ values: true }))[0]!.value;
+    assert.deepEqual(await (await job.retry()).wait(), [key, "GOOD", "BAD"]);
     assert.deepEqual(w.calls(), ["draw bad"]);
   },
 
@@ -150,7 +151,8 @@ export const programs: Record<string, (w: World) => Promise<void>> = {
     const job = await w.start("unsaved", undefined, { maxAttempts: 1 });
     await job.ended();
     await (await job.retry()).ended();
-    assert.deepEqual(w.calls(), [`${job.id}:pay`, `${job.id}:pay`]);
+    const [first, ...later] = w.calls();
+    assert.deepEqual(later, [first]);
   },
 
   async "a fresh retry starts over, with other step keys"(w) {
@@ -158,8 +160,11 @@ export const programs: Record<string, (w: World) => Promise<void>> = {
     await job.ended();
     w.calls();
     writeFileSync(w.log + ".fixed", "");
+    const old = (await job.checkpoints({ values: true }))[0]!.value;
     const fresh = await job.retry({ fresh: true });
-    assert.deepEqual(await fresh.wait(), [`${fresh.id}:key`, "GOOD", "BAD"]);
+    const [key, ...results] = (await fresh.wait()) as string[];
+    assert.notEqual(key, old);
+    assert.deepEqual(results, ["GOOD", "BAD"]);
     assert.deepEqual(w.calls(), ["key", "draw good", "draw bad"]);
   },
 

@@ -160,7 +160,7 @@ test("a lost response duplicates no child, and a late resend reverts no cursor",
   t.after(() => worker.stop().then(() => client.close()));
   const job = await w.start("count", undefined, { maxAttempts: 1 });
   await w.suspended(job);
-  assert.equal(lost.size, 3);
+  assert.equal(lost.size, 4);
   assert.equal((await w.children(job)).length, 1);
   assert.equal((await job.checkpoints({ values: true }))[0]!.value, 2);
 });
@@ -214,9 +214,9 @@ test("a job with many steps and children resumes with few requests", async (t) =
   await job.signal("go");
   assert.deepEqual(await job.wait(), all);
   assert.deepEqual(counts, {
-    SaveCheckpoints: 11,
+    SaveCheckpoints: 14, // a confirmation, ten steps, and three requests for two waits
     EnqueueChildren: 2,
-    ListCheckpoints: 3,
+    ListCheckpoints: 2,
     ListPrerequisites: 2,
   });
 });

@@ -8,7 +8,7 @@ import {
   Snooze,
   Suspended,
   type Child,
-  type ResumableRun,
+  type DurableRun,
 } from "../src/worker/index.js";
 import { made, type Options } from "./made.js";
 
@@ -36,7 +36,7 @@ export function goOn(job: string): void {
 }
 
 /** steps does what the payload of a job says; see scenario.ts. */
-export async function steps(args: { do: Step[] }, run: ResumableRun): Promise<unknown> {
+export async function steps(args: { do: Step[] }, run: DurableRun): Promise<unknown> {
   const event = (name: string, why = "", more = {}) =>
     tell({
       event: name,

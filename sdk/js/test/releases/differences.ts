@@ -122,6 +122,47 @@ const retriesInPlace: Difference[] = [
   },
 ];
 
+const stepKeys = (...pairs: [was: string, now: string][]): Difference[] =>
+  pairs.map(([was, now]) => ({
+    file: "resume-programs.ts",
+    why: "corrected: a step's key was the same in every cluster",
+    was,
+    now,
+  }));
+
+const requestCounts = (...pairs: [was: string, now: string][]): Difference[] =>
+  pairs.map(([was, now]) => ({
+    file: "resume.test.ts",
+    why: "the test counts the SDK's requests, and a wait is now saved",
+    was,
+    now,
+  }));
+
+const r825fa3e3: Difference[] = [
+  ...stepKeys(
+    [
+      "await (await job.retry()).wait(), [`${job.id}:key`, ",
+      "((await (await job.retry()).wait()) as string[]).slice(1), [",
+    ],
+    ["await fresh.wait(), [`${fresh.id}:key`, ", "((await fresh.wait()) as string[]).slice(1), ["],
+    [
+      "w.calls(), [`${job.id}:pay`, `${job.id}:pay`]",
+      "w.calls().map((key, _, all) => key === all[0]), [true, true]",
+    ],
+  ),
+  ...requestCounts(
+    ["lost.size, 3", "lost.size, 4"],
+    ["SaveCheckpoints: 11", "SaveCheckpoints: 14"],
+    ["ListCheckpoints: 3", "ListCheckpoints: 2"],
+  ),
+  {
+    file: "resume-handlers.ts",
+    why: "a wait throws Suspended only after concurrent steps have ended, so a step cannot wait for that",
+    was: "caught.then(() => setTimeout(50))",
+    now: "Promise.race([caught, setTimeout(50)])",
+  },
+];
+
 export const differences: Record<string, Difference[]> = {
   fc34218,
   "246fb86": [
@@ -129,5 +170,5 @@ export const differences: Record<string, Difference[]> = {
     ...retriesInPlace,
     ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts"),
   ],
-  "825fa3e3": [],
+  "825fa3e3": r825fa3e3,
 };
