@@ -11,7 +11,7 @@ from resumable import HOUR, Log, echo
 from test_batches import Reversing
 from test_resume import Base, OnCluster
 
-from fairlane import DirectoryStore, InvalidArgument, NoAnswer, Suspended, Worker
+from fairlane import InvalidArgument, NoAnswer, Store, Suspended, Worker
 from fairlane._network._core import logger
 from fairlane._resumption._checkpoints import SAVE
 from fairlane.testing import FakeClient, FakeRun
@@ -239,12 +239,27 @@ class AsyncInProcessesTest(AsyncTest):
     processes = True
 
 
+class MemoryStore(Store):
+    def __init__(self):
+        self.objects = {}
+
+    def put(self, key, data):
+        self.objects[key] = data
+
+    def get(self, key, size):
+        return self.objects[key]
+
+
 class StoreTest(OnWorker, unittest.TestCase):
+    def test_steps_can_exceed_the_size_limit(self):
+        self.options["store"] = MemoryStore()
+        self.work()
+        self.assertEqual(self.start(replaying.many_steps, size=12_000, count=200).wait(PATIENCE), 2_400_000)
+
     def test_the_maximum_number_of_steps_fits(self):
-        self.options["store"] = DirectoryStore(self.stack.enter_context(tempfile.TemporaryDirectory()))
-        self.work(slots=2)
-        jobs = [self.start(replaying.many_steps, size=size, count=10_000) for size in (300, 12_000)]
-        self.assertEqual([job.wait(20 * PATIENCE) for job in jobs], [3_000_000, 120_000_000])
+        self.fl = FakeClient(TASKS, store=MemoryStore())  # it has the cluster's limits, without the time for 20,000 commits
+        for size in (300, 12_000):
+            self.assertEqual(self.start(replaying.many_steps, size=size, count=10_000).wait(), size * 10_000)
 
 
 if __name__ == "__main__":
