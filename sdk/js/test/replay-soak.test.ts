@@ -3,13 +3,12 @@ import { test } from "node:test";
 import { checkGenerated } from "./replay-generated.js";
 import { useCluster, work } from "./setup.js";
 
-const connect = useCluster(),
-  isLong = Boolean(process.env["LONG"]);
+const connect = useCluster();
 
 test("many generated handlers can be interrupted at every point", (t) =>
-  checkGenerated(t, connect(t), 2, isLong ? 30 : 2));
+  checkGenerated(t, connect(t), 2, 5));
 
-test("with a store, a job can have 10,000 steps", { skip: !isLong && "set LONG=1" }, async (t) => {
+test("with a store, a job can have 10,000 steps", async (t) => {
   const objects = new Map<string, Uint8Array>(),
     client = connect(t, {
       store: { put: (key, data) => objects.set(key, data), get: (key) => objects.get(key)! },
