@@ -83,7 +83,7 @@ func (r *outputReader) receive(m *fairlanev1.StreamOutputResponse) (done bool, e
 		err = cmp.Or(err, r.startOver())
 	}
 	if m.GetWaiting() != nil && r.follow {
-		fmt.Fprintf(r.app.err, "-- the job is suspended; see fairlane job why %d --\n", r.id)
+		fmt.Fprintf(r.app.err, "-- the job is suspended (fairlane job why %d) --\n", r.id)
 	}
 	r.state = m.GetState()
 	return m.GetLast() || err != nil, err

@@ -75,7 +75,7 @@ func TestLogs(t *testing.T) {
 		{"7 -f", []*output{last(&output{Attempt: 1, State: fairlanev1.JobState_JOB_STATE_CANCELLED})}, 5, "", ""},
 		{"7 -f", []*output{last(&output{Attempt: 1, State: fairlanev1.JobState_JOB_STATE_TIMED_OUT})}, 6, "", ""},
 		{"7 -f", []*output{{Attempt: 1, Data: []byte("ab"), Waiting: &fairlanev1.Suspension{}}, {Attempt: 2, Resumable: true, Data: []byte("a")},
-			last(&output{Attempt: 3, Resumable: true, Data: []byte("abc")})}, 0, "abc", "-- the job is suspended; see fairlane job why 7 --\n"},
+			last(&output{Attempt: 3, Resumable: true, Data: []byte("abc")})}, 0, "abc", "-- the job is suspended (fairlane job why 7) --\n"},
 		{"7 -f", []*output{{Attempt: 1, Data: []byte("ab")}, {Attempt: 2, Resumable: true, Data: []byte("a")},
 			last(&output{Attempt: 2, Offset: 1, Data: []byte("x")})}, 0, "abax", "-- attempt 2: discard the output of attempt 1 --\n"},
 		{"7 -f", []*output{{Attempt: 1, Data: []byte("ab")}, last(&output{Attempt: 2, Resumable: true, Data: []byte("a")})}, 0, "aba",
