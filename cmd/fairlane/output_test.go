@@ -143,7 +143,7 @@ var elsewhere = map[string]string{
 	"key create":    "TestKeys", "key list": "TestKeys", "key get": "TestKeys", "key set": "TestKeys", "key rotate": "TestKeys", "key revoke": "TestKeys",
 	"key whoami": "TestKeys", "key apply": "TestKeys", "auth": "TestKeys", "audit": "TestKeys",
 	"job signal": "TestRunResumesAScript", "job checkpoints": "TestRunResumesAScript", "run step": "needs a job", "run save": "needs a job", "run load": "needs a job",
-	"run key": "needs a job", "run enqueue": "needs a job", "run wait": "needs a job", "run wait-signal": "needs a job",
+	"run key": "needs a job", "run enqueue": "needs a job", "run wait": "needs a job", "run wait-signal": "needs a job", "run sleep": "needs a job",
 }
 
 var manySpaces = regexp.MustCompile(` {2,}`)
