@@ -5,8 +5,7 @@ import { useCluster, work } from "./setup.js";
 
 const connect = useCluster();
 
-test("many generated handlers can be interrupted at every point", (t) =>
-  checkGenerated(t, connect(t), 2, 5));
+test("many generated handlers can be interrupted at every point", (t) => checkGenerated(t, connect(t), 2, 5));
 
 test("with a store, a job can have 10,000 steps", async (t) => {
   const objects = new Map<string, Uint8Array>(),
