@@ -13,8 +13,9 @@ import (
 // longGrace is how long an attempt with concurrent branches has to be idle before it is suspended.
 const longGrace = time.Second
 
-// busyGrace extends every grace period in a busy process.
-const busyGrace = 30 * time.Millisecond
+// busyGrace extends every grace period in a busy process, where the goroutine of another wait may not
+// have had a CPU yet.
+const busyGrace = 500 * time.Millisecond
 
 // idleness decides when an attempt has nothing left to do but wait.
 type idleness struct {
@@ -106,8 +107,12 @@ func (r *resumption) watchIdle(a *alarm) {
 		if !a.reached(r.active.Add(r.pace.grace)) && !r.concurrent {
 			return
 		}
-		if grace, allOvertaken := r.grace(); a.passed(r.active.Add(grace), busyGrace) {
+		grace, allOvertaken := r.grace()
+		if a.passed(r.active.Add(grace), busyGrace) {
 			r.suspend(allOvertaken)
+			return
+		}
+		if grace < longGrace {
 			return
 		}
 	}
