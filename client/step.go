@@ -23,7 +23,7 @@ import (
 // even if ctx is done by then. Steps with different names can run concurrently. An error that
 // another attempt would repeat, such as a value that is too large, matches [ErrDiscarded].
 //
-// If the handler goes on after an error of f, a resumed attempt gets a copy of that error. Test it
+// If the handler continues after an error of f, a resumed attempt gets a copy of that error. Test it
 // with errors.Is and errors.As, not with == or a type assertion. If the handler returns the error, the
 // step runs again. The output of f and of the goroutines that it starts is replayed too. See
 // docs/features/replay.md.

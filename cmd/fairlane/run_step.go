@@ -20,7 +20,7 @@ func newRunStepCmd(a *app) *cobra.Command {
 		Use: "step NAME -- COMMAND [ARGUMENT]...", Short: "Run a command once for the job, and save its stdout", Args: cobra.MinimumNArgs(2),
 		Long: `Print the output that an earlier attempt saved under NAME. If there is none, run the command, save its
 stdout (at most 256 KiB), and print it once the cluster has stored it. If the command fails, nothing is
-printed, and its exit status is passed on. A script that goes on from that failure gets the same status
+printed, and its exit status is returned. A script that continues after that failure gets the same status
 when it resumes. If the script exits with that status, the next attempt runs the step again.
 
 With --stream, readers of the job's output get stdout while the command runs, and again from the saved
