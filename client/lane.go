@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -256,7 +257,8 @@ type slotRunner struct {
 	next        fairlanev1.NextClaim
 
 	// running is the claim whose handler runs on this goroutine; nil: none.
-	running *claim
+	running   *claim
+	goroutine uint64
 }
 
 func newSlotRunner(n *lane, taking context.Context) *slotRunner {
@@ -276,6 +278,7 @@ func (s *slotRunner) start() {
 // run works until the slot has nothing to do. If a handler ends its goroutine (runtime.Goexit), another
 // goroutine takes the slot over.
 func (s *slotRunner) run(exited *claim) {
+	s.goroutine = goroutine.ID()
 	over := false
 	defer func() {
 		if c := s.running; !over && c != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -28,6 +29,7 @@ type record struct {
 	// The rest is for waits.
 	callers   map[*operation]bool // that have no outcome yet
 	satisfied bool                // a caller has received the signal
+	hold      time.Duration       // by which the cluster extends the grace period
 }
 
 // history is what earlier attempts recorded.

@@ -28,7 +28,8 @@ type operation struct {
 	wake                   chan struct{}
 	queued, blocked, ended bool
 	// plain is how a wait without a record suspends the job.
-	plain *suspension
+	plain     *suspension
+	goroutine uint64 // that called a wait
 
 	// The rest is for a step whose function runs.
 	scope

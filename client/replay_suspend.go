@@ -4,18 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // longGrace is how long an attempt with concurrent branches has to be idle before it is suspended.
 const longGrace = time.Second
-
-// busyGrace extends every grace period in a busy process, where the goroutine of another wait may not
-// have had a CPU yet.
-const busyGrace = 500 * time.Millisecond
 
 // idleness decides when an attempt has nothing left to do but wait.
 type idleness struct {
@@ -26,9 +24,8 @@ type idleness struct {
 	// blocked numbers the blocked waits in the order in which they blocked.
 	blocked    map[*operation]int
 	blocks     int
-	concurrent bool          // a step's function has run beside another operation
-	hold       time.Duration // the cluster's minimum for overtaken waits
-	nextPoll   time.Time     // zero if no wait is known to be open
+	concurrent bool      // a step's function has run beside another operation, or a branch has called a wait
+	nextPoll   time.Time // zero if no wait is known to be open
 	polling    bool
 }
 
@@ -36,8 +33,10 @@ type idleness struct {
 type suspension struct {
 	wait    string // the name of the first wait, or empty for children
 	request *fairlanev1.Suspend
-	// idleSince is set while the handler could turn out to have been busy.
-	idleSince time.Time
+	// began is set while the handler could turn out to have been busy.
+	began time.Time
+	// receivers has the goroutines of the waits. Whatever they do next is their reaction.
+	receivers map[uint64]bool
 }
 
 func untilChildrenEnd() *suspension { return &suspension{request: &fairlanev1.Suspend{}} }
@@ -107,9 +106,9 @@ func (r *resumption) watchIdle(a *alarm) {
 		if !a.reached(r.active.Add(r.pace.grace)) && !r.concurrent {
 			return
 		}
-		grace, allOvertaken := r.grace()
-		if a.passed(r.active.Add(grace), busyGrace) {
-			r.suspend(allOvertaken)
+		grace := r.grace()
+		if a.reached(r.active.Add(grace)) {
+			r.suspend()
 			return
 		}
 		if grace < longGrace {
@@ -124,24 +123,23 @@ func (r *resumption) watchIdle(a *alarm) {
 
 // grace returns how long the attempt has to be idle. An overtaken wait may have lost a race, and the
 // handler may be working outside a step.
-func (r *resumption) grace() (_ time.Duration, allOvertaken bool) {
-	overtaken := 0
+func (r *resumption) grace() time.Duration {
+	grace, hold := r.pace.grace, time.Duration(math.MaxInt64)
 	for op := range r.blocked {
-		if op.plain == nil && op.record.after < r.delivered {
-			overtaken++
+		if op.plain != nil {
+			hold = 0
+		} else {
+			hold = min(hold, op.record.hold)
+		}
+		if r.concurrent || op.plain == nil && op.record.after < r.delivered {
+			grace = longGrace
 		}
 	}
-	switch {
-	case overtaken == len(r.blocked):
-		return max(longGrace, r.hold), true
-	case overtaken > 0 || r.concurrent:
-		return longGrace, false
-	}
-	return r.pace.grace, false
+	return grace + hold
 }
 
 // suspend makes all blocked waits return ErrSuspended. r.mu is held.
-func (r *resumption) suspend(allOvertaken bool) {
+func (r *resumption) suspend() {
 	defer r.halt()
 	var plain *operation
 	for op, position := range r.blocked {
@@ -154,28 +152,44 @@ func (r *resumption) suspend(allOvertaken bool) {
 		return
 	}
 	records := r.blockedRecords()
-	s := &suspension{wait: records[0].name, request: &fairlanev1.Suspend{}}
+	s := &suspension{wait: records[0].name, request: &fairlanev1.Suspend{}, began: time.Now(), receivers: map[uint64]bool{}}
+	for op := range r.blocked {
+		s.receivers[op.goroutine] = true
+	}
 	for _, rec := range records {
 		s.request.Waits = append(s.request.Waits, rec.number)
 	}
 	if r.replayedError {
 		s.request.Skipped = r.skipped()
 	}
-	if allOvertaken {
-		s.idleSince = r.active
-	}
 	r.suspended = s
 }
 
-// wentOn notes that the handler has called an operation, or that it or a step has returned err. After
-// a suspension for overtaken waits, that means that it was not waiting for them. r.mu is held.
+// wentOn notes that the calling goroutine has called an operation, or that the handler or a step has
+// returned err. After a suspension, that can mean that the attempt was not idle. r.mu is held.
 func (r *resumption) wentOn(err error) {
 	s := r.suspended
-	if s == nil || s.idleSince.IsZero() || r.closed {
+	if s == nil || s.began.IsZero() {
 		return
 	}
-	if err != nil && (errors.Is(err, ErrSuspended) || strings.Contains(err.Error(), s.Error())) {
+	if err != nil && (errors.Is(err, ErrSuspended) || strings.Contains(err.Error(), s.Error())) || s.receivers[goroutine.ID()] {
 		return
 	}
-	s.request.BusyMs, s.idleSince = time.Since(s.idleSince).Milliseconds(), time.Time{}
+	busyMs := time.Since(s.began).Milliseconds() + 1
+	if s.began = (time.Time{}); !r.closed {
+		s.request.BusyMs = busyMs
+	} else if r.claim != nil {
+		go r.reportBusy(busyMs)
+	}
+}
+
+// reportBusy is for a branch that has outlived the handler, whose outcome may have been sent.
+func (r *resumption) reportBusy(busyMs int64) {
+	res, err := r.cluster.SaveCheckpoints(r.session, &fairlanev1.SaveCheckpointsRequest{BusyMs: busyMs})
+	switch {
+	case err != nil && r.session.Err() == nil:
+		r.warn("cannot resume the job for a step or a wait that was called after its suspension", "err", err)
+	case res.GetWarning() != "":
+		r.warn(res.GetWarning())
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -126,9 +127,13 @@ func (rec *record) addCaller(op *operation) {
 }
 
 func (r *resumption) callWait(ctx context.Context, name string) *operation {
+	caller := goroutine.ID()
 	r.mu.Lock()
 	defer r.unlock()
 	op, key := r.newOperation(ctx), checkpointKey{checkpointWait, name}
+	// The suspension of one branch often cancels the others, so they need time to call an operation.
+	// Every request of a script has its own goroutine.
+	op.goroutine, r.concurrent = caller, r.concurrent || caller != r.slot.goroutine && !r.script
 	if r.records[key] == nil {
 		r.records[key] = &record{checkpointKey: key, after: op.after}
 	}
@@ -198,6 +203,7 @@ func (r *resumption) updateWait(name string, status *fairlanev1.WaitStatus) {
 	}
 	rec.number, rec.order, rec.after = status.GetNumber(), status.GetOrder(), status.GetAfter()
 	if rec.order == 0 {
+		rec.hold = time.Duration(status.GetHoldMs()) * time.Millisecond
 		wait := pollInterval
 		if status.GetRemainingMs() > 0 {
 			wait = min(wait, time.Duration(status.GetRemainingMs())*time.Millisecond)

@@ -27,6 +27,8 @@ type resumeSlot struct {
 	claim    *claim // nil in fairlanetest, which sets recorder and state
 	recorder testhook.Recorder
 	owner    JobID
+	// goroutine calls the handler.
+	goroutine uint64
 	// stored, replayRecords and unfinishedChildren describe the job when it was claimed.
 	stored, replayRecords, unfinishedChildren bool
 	renewed                                   atomic.Bool // no earlier attempt counts toward max_attempts

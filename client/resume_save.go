@@ -67,7 +67,6 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 	}
 	r.replay.CompareAndSwap(false, res.GetReplay())
 	r.slot.renewed.CompareAndSwap(false, res.GetRenewed())
-	r.hold = max(r.hold, time.Duration(res.GetHoldMs())*time.Millisecond)
 	for i, status := range res.GetWaits() {
 		r.updateWait(req.GetWaits()[i].GetName(), status)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
 	"github.com/fairlane-scheduler/fairlane/client/internal/testhook"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -14,7 +15,7 @@ func runRecorded(ctx context.Context, attempt testhook.Attempt) (*fairlanev1.Fin
 	job := &RawJob{JobMeta: attempt.Meta.(JobMeta)}
 	job.recorder, job.actual = attempt.Recorder, new(actualCost)
 	running := &attemptContext{Context: ctx, repeated: job.Attempt > 1}
-	job.resume = &resumeSlot{recorder: attempt.Recorder, stored: true}
+	job.resume = &resumeSlot{recorder: attempt.Recorder, stored: true, goroutine: goroutine.ID()}
 	resumed := newResumption(ctx, offlineClient(), attempt.Checkpoints, &job.JobMeta)
 	resumed.unread = true
 	job.resume.state.Store(resumed)

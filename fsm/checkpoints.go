@@ -139,6 +139,10 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 	if res.Refusal = m.checkSave(s); res.Refusal != nil {
 		return
 	}
+	if s.GetBusyMs() != 0 {
+		m.reportBusy(s, res)
+		return
+	}
 	c, old, refusal := m.resumingClaim(s.GetSession(), s.GetFence())
 	if res.Refusal = refusal; refusal != nil {
 		return

@@ -175,7 +175,7 @@ func enqueueWeight(c *logv1.Command) int {
 
 func saveWeight(c *logv1.Command) int {
 	s := c.GetSaveCheckpoints()
-	if s.GetForget() != nil || s.GetCheckPath() != nil { // they read all of the job's errors
+	if needsOwnRequest(s) {
 		return MaxJobsAtOnce / checkpointsPerWeight
 	}
 	return (len(s.GetCheckpoints()) + len(s.GetWaits()) + len(s.GetEchoed())) / checkpointsPerWeight

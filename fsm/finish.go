@@ -128,10 +128,10 @@ func (m *machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		m.jobEvent(JobFinished, j)
 	case *logv1.Finish_Suspend:
 		m.trackSuccess(f.GetSession(), j)
-		m.suspend(old, rec, o.Suspend)
+		m.suspend(old, rec, f)
 	case *logv1.Finish_Failure:
 		if cause := o.Failure.GetCause(); cause != 0 && !m.failedByChild(j, cause) {
-			m.suspend(old, rec, nil)
+			m.suspend(old, rec, f)
 			return
 		}
 		if !o.Failure.GetDiscard() || m.rules < formatBounds { // a discard is the handler's verdict on the job

@@ -73,6 +73,7 @@ func (h *history) addReplay(s *logv1.SaveCheckpoints) {
 	if s.Replay = h.one(2); len(s.Checkpoints) == 0 {
 		s.Forget, s.Echoed = &logv1.ForgetErrors{Raised: h.someNumbers()}, []string{"a0"}
 		s.CheckPath = &logv1.CheckPath{Signal: "a", Skipped: h.someNumbers()}
+		s.BusyMs = pick[int64](&h.dice, 0, 0, 50)
 		return
 	}
 	for _, c := range s.Checkpoints {
@@ -115,7 +116,7 @@ func (h *history) suspend() *logv1.Command {
 		f.GetSuspend().Signal, f.GetSuspend().TimeoutMs = pick(&h.dice, drawnCheckpointNames...), pick[int64](&h.dice, 1, 2_000, 30_000)
 	}
 	if s := f.GetSuspend(); s != nil && h.now >= fsm.ReplayRules && h.one(2) {
-		s.Waits, s.Skipped = h.someNumbers(), h.someNumbers()
+		s.Waits, s.Skipped, s.BusyMs = h.someNumbers(), h.someNumbers(), pick[int64](&h.dice, 0, 0, 0, 200)
 	}
 	if h.one(3) {
 		f.Cost = proto.Int64(int64(h.below(100)))

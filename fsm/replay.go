@@ -40,7 +40,7 @@ func editReplay(j *logv1.Job) *logv1.Replay {
 	r := editResume(j)
 	was := r.Replay
 	r.Replay = &logv1.Replay{Last: was.GetLast(), Settled: was.GetSettled(), Records: was.GetRecords(), Bytes: was.GetBytes(),
-		Renewals: was.GetRenewals(), HoldMs: was.GetHoldMs(), Spared: was.GetSpared(), ForgotFence: was.GetForgotFence()}
+		Renewals: was.GetRenewals(), BusyMs: was.GetBusyMs(), Spared: was.GetSpared(), ForgotFence: was.GetForgotFence()}
 	return r.Replay
 }
 
@@ -72,7 +72,12 @@ func usesReplay(s *logv1.SaveCheckpoints) bool {
 			return true
 		}
 	}
-	return s.GetReplay() || len(s.GetWaits())+len(s.GetEchoed()) > 0 || s.GetForget() != nil || s.GetCheckPath() != nil
+	return s.GetReplay() || len(s.GetWaits())+len(s.GetEchoed()) > 0 || needsOwnRequest(s)
+}
+
+// needsOwnRequest reports whether a save has a field that reads all of the job's errors or waits.
+func needsOwnRequest(s *logv1.SaveCheckpoints) bool {
+	return s.GetForget() != nil || s.GetCheckPath() != nil || s.GetBusyMs() != 0
 }
 
 func checkCount(field string, n, most int) *logv1.Refusal {
@@ -88,11 +93,13 @@ func checkCall(parent string, idleMs int64) *logv1.Refusal {
 }
 
 func checkReplay(s *logv1.SaveCheckpoints) *logv1.Refusal {
-	if (s.GetForget() != nil || s.GetCheckPath() != nil) && len(s.GetCheckpoints())+len(s.GetWaits()) > 0 {
-		return invalid("forget or check_path", "set", "a request without checkpoints and waits")
+	if needsOwnRequest(s) && len(s.GetCheckpoints())+len(s.GetWaits()) > 0 {
+		return invalid("forget, check_path or busy_ms", "set", "a request without checkpoints and waits")
 	}
+	busy := s.GetBusyMs()
 	return firstOf(checkCount("echoed", len(s.GetEchoed()), MaxJobsAtOnce), checkCount("raised", len(s.GetForget().GetRaised()), MaxReplayRecords),
-		checkCount("skipped", len(s.GetCheckPath().GetSkipped()), MaxReplayRecords+MaxCheckpoints), checkWaits(s.GetWaits()))
+		checkCount("skipped", len(s.GetCheckPath().GetSkipped()), MaxReplayRecords+MaxCheckpoints), checkWaits(s.GetWaits()),
+		within("busy_ms", &busy, 0, mostMillis))
 }
 
 // growthOfSave is what a save adds to a job: in total, and the part of that for replays.
@@ -157,7 +164,7 @@ func (m *machine) saveInOrder(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckp
 	if j.Resume != old.Job.Resume {
 		m.put(old, rec)
 	}
-	out.Renewed, out.HoldMs = j.Charged == 0, j.Resume.GetReplay().GetHoldMs()
+	out.Renewed = j.Charged == 0
 	return nil
 }
 

@@ -147,9 +147,15 @@ const (
 	// A job with more concurrent waits for children than maxWatchedChildren waits for all children.
 	maxWatchedChildren = 100
 	maxOtherSignals    = 7
-	// A handler that was busy behind overtaken waits gets holdFactor times as long, up to maxHoldMs.
-	holdFactor = 10
-	maxHoldMs  = 24 * 60 * 60 * 1000
+	// If a handler was busy after its waits had raised, their hold grows by minHoldMs and holdFactor
+	// times that long, up to maxHoldMs. It ends holdMarginMs before max_run.
+	minHoldMs    = 1000
+	holdFactor   = 10
+	maxHoldMs    = 24 * 60 * 60 * 1000
+	holdMarginMs = 3000
+	// MaxLateBusyMs limits how long after a suspension a branch that has outlived its handler counts.
+	// One that is later is probably a timer, which would occupy a slot for hours.
+	MaxLateBusyMs = 60_000
 	// A job's attempts are renewed baseRenewals times, and once more for each checkpointsPerRenewal.
 	baseRenewals          = 100
 	checkpointsPerRenewal = 10

@@ -221,15 +221,6 @@ func TestFirstOfSeveralWaitsResumes(t *testing.T) {
 	}
 }
 
-func TestBusyHandlerIsResumedWithALongerHold(t *testing.T) {
-	w := newReplayShop(t, "")
-	w.waitWith(&logv1.Suspend{BusyMs: 1500}, "signal:loser")
-	w.starts("agent")
-	w.is(w.send(&logv1.SaveCheckpoints{}).GetSave().GetHoldMs(), "15000")
-	w.waitWith(&logv1.Suspend{BusyMs: 15_500}, "signal:loser")
-	w.is(w.state(1), "scheduled")
-}
-
 func TestNewStepsRenewDefaultAttempts(t *testing.T) {
 	newStep := func(w *replayShop) { w.steps(fmt.Sprint(w.index)) }
 	for name, c := range map[string]struct {

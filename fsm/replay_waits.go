@@ -174,7 +174,7 @@ func (m *machine) pollWaits(j *logv1.Job, waits []*logv1.NewWait) (statuses []*l
 		status := &logv1.WaitStatus{Number: w.Number, After: w.After}
 		if inEffect[n.Name] {
 			if status.Order, status.TimedOut = w.Order, w.TimedOut; w.Order == 0 {
-				status.RemainingMs = max(w.DueMs-m.wall, 0)
+				status.RemainingMs, status.HoldMs = max(w.DueMs-m.wall, 0), m.waitHold(j, w)
 			}
 		}
 		statuses = append(statuses, status)
@@ -224,20 +224,16 @@ func (f *facts) hasTimedOut(j *logv1.Job, signal string) bool {
 
 // suspensionForWaits returns the suspension of an edit and its deadline. resumed is set if the job
 // should run again immediately.
-func (m *machine) suspensionForWaits(j *logv1.Job, s *logv1.Suspend) (_ *logv1.Suspension, due int64, resumed logv1.StepKind) {
+func (m *machine) suspensionForWaits(j *logv1.Job, s *logv1.Suspend, session uint64) (_ *logv1.Suspension, due int64, resumed logv1.StepKind) {
 	numbers, again := numberSet(s.Waits), m.forgetPolled(j, s.Skipped)
 	waits := slices.DeleteFunc(slices.Collect(m.checkpointsOf(j, waitCheckpoint)), func(w *checkpoint) bool { return !numbers[w.Number] })
-	// A handler that went on about when its waits raised was only reacting to that.
-	if hold := j.Resume.GetReplay().GetHoldMs(); s.BusyMs > hold+hold/holdFactor && hold < maxHoldMs {
-		editReplay(j).HoldMs, again = min(s.BusyMs*holdFactor, maxHoldMs), true
-	}
-	if again || len(waits) < len(numbers) {
+	if m.extendHolds(j, waits, takeBusy(j, s)) || again || len(waits) < len(numbers) {
 		return nil, m.wall, logv1.StepKind_STEP_KIND_DUE
 	}
 	slices.SortFunc(waits, func(a, b *checkpoint) int {
 		return cmp.Or(cmp.Compare(a.DueMs, b.DueMs), cmp.Compare(a.Number, b.Number))
 	})
-	out := &logv1.Suspension{Recorded: true}
+	out := &logv1.Suspension{Recorded: true, Session: session}
 	for _, w := range waits {
 		end := m.endOfWait(j, w)
 		if due, resumed = cmp.Or(due, w.DueMs), cmp.Or(resumed, end.step); w.Order != 0 {

@@ -38,12 +38,12 @@ func isSet(signal *checkpoint, j *logv1.Job) bool {
 }
 
 // suspend stores the edit of a job whose claim has just ended.
-func (m *machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
-	j := rec.Job
+func (m *machine) suspend(old, rec *jobRec, f *logv1.Finish) {
+	j, s := rec.Job, f.GetSuspend()
 	due, resumed := int64(0), logv1.StepKind_STEP_KIND_CHILDREN_ENDED
 	waits, suspension := hasUnfinishedChildren(j), &logv1.Suspension{Signal: s.GetSignal()}
 	if len(s.GetWaits()) > 0 {
-		suspension, due, resumed = m.suspensionForWaits(j, s)
+		suspension, due, resumed = m.suspensionForWaits(j, s, f.GetSession())
 		waits = resumed == 0
 	} else if s.GetSignal() != "" {
 		signal := m.checkpointOf(j, signalCheckpoint, s.GetSignal())

@@ -24,6 +24,7 @@ func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
 	f.atMost("waits", len(r.GetWaits()), fsm.MaxJobsAtOnce, "waits", " per request")
 	f.atMost("echoed", len(r.GetEchoed()), fsm.MaxJobsAtOnce, "names", " per request")
 	f.atMost("forget.raised", len(r.GetForget().GetRaised()), fsm.MaxReplayRecords, "numbers", "")
+	f.between("busy_ms", r.GetBusyMs(), 0, fsm.MaxDurationMs, "ms")
 	if check := r.GetCheckPath(); check != nil {
 		f.checkpointName("check_path.signal", check.GetSignal())
 		f.skipped("check_path.skipped", check.GetSkipped())
@@ -46,7 +47,7 @@ func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
 }
 
 func addReplay(save *logv1.SaveCheckpoints, r *v1.SaveCheckpointsRequest) {
-	save.Replay, save.Echoed = r.GetReplay(), r.GetEchoed()
+	save.Replay, save.Echoed, save.BusyMs = r.GetReplay(), r.GetEchoed(), r.GetBusyMs()
 	for _, w := range r.GetWaits() {
 		save.Waits = append(save.Waits, &logv1.NewWait{Name: w.GetName(), TimeoutMs: w.GetTimeoutMs(), Children: w.GetChildren(),
 			After: w.GetAfter(), Parent: w.GetParent(), IdleMs: w.GetIdleMs()})
@@ -69,7 +70,7 @@ func waitStatuses(r *v1.SaveCheckpointsRequest, s *logv1.SaveResult) (list []*v1
 	copy(statuses, s.GetWaits())
 	for _, w := range statuses {
 		list = append(list, &v1.WaitStatus{Number: w.GetNumber(), Order: w.GetOrder(), After: w.GetAfter(), TimedOut: w.GetTimedOut(),
-			RemainingMs: w.GetRemainingMs()})
+			RemainingMs: w.GetRemainingMs(), HoldMs: w.GetHoldMs()})
 	}
 	return list
 }
@@ -79,6 +80,9 @@ func saveWarning(r *v1.SaveCheckpointsRequest, s *logv1.SaveResult) string {
 	case s.GetRetried() != "":
 		return fmt.Sprintf("%q failed at first and succeeded in a retry, so the signal %q may have been sent for another result. "+
 			"If the signal approves that result, catch the error inside an enclosing step, which makes it final.", s.GetRetried(), r.GetCheckPath().GetSignal())
+	case r.GetBusyMs() > fsm.MaxLateBusyMs:
+		return "A branch of the handler called a step or a wait more than a minute after the job was suspended, so that call does not run " +
+			"until the job resumes. Put slow work into a step, and replace a timer with the job's sleep."
 	case s.GetDropped():
 		return "The output or the error of a step was not saved, because the job has reached the limit of its replay data or a byte quota. " +
 			"A later attempt will lack that output, or run the failed step again. Use a store for large values, or divide the work among children."

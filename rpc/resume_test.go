@@ -139,3 +139,23 @@ func TestSuspendedJobThroughTheAPI(t *testing.T) {
 		t.Errorf("costs: %v and %v", exported, attempts)
 	}
 }
+
+func TestBusyReportEndsASuspension(t *testing.T) {
+	w := newResumeWorld(t, logv1.Role_ROLE_WORKER)
+	id := w.enqueue(w.ana, "")
+	fence := w.claim(id)
+	save := func(fields string) *v1.SaveCheckpointsResponse {
+		return ask[v1.SaveCheckpointsResponse](t, w.world, w.worker, saveMethod, w.ofClaim(fence, fields))
+	}
+	const wait = `"waits":[{"name":"signal:go","timeoutMs":60000}]`
+	w.must(t, w.worker, "WorkerService/Finish", w.ofClaim(fence, fmt.Sprintf(`"suspend":{"waits":[%d]}`, save(wait).GetWaits()[0].GetNumber())))
+	w.refuses(t, w.worker, saveMethod, w.ofClaim(fence, `"busyMs":1,`+wait), "INVALID_ARGUMENT", "without checkpoints and waits")
+	if warning := save(`"busyMs":60001`).GetWarning(); !strings.Contains(warning, "more than a minute") {
+		t.Errorf("a report that came too late got the warning %q", warning)
+	}
+	save(`"busyMs":50`)
+	fence = w.claim(id)
+	if hold := save(wait).GetWaits()[0].GetHoldMs(); hold != 1500 {
+		t.Errorf("the wait has a hold of %d ms", hold)
+	}
+}

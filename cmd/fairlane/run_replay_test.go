@@ -71,6 +71,19 @@ func TestRunWaitsRace(t *testing.T) {
 	}
 }
 
+// The branch calls its step after the wait has suspended the job.
+func TestRunLateBranch(t *testing.T) {
+	s := newScripts(t)
+	s.work("worker")
+	id := s.enqueue(`
+		{ sleep 1; fairlane run step ask -- sh -c 'echo yes > asked'; } &
+		fairlane run wait-signal go --within 1h || { wait; exit 75; }
+		wait; echo approved`)
+	eventually(t, "the step runs", func() bool { return s.file("asked") != "" })
+	s.fl(exitOK, "job", "signal", id, "go")
+	s.want(s.wait(id, exitOK), `approved\n$`)
+}
+
 // The second step dies of the signal that stops the worker, which is no reason to fall back.
 func TestRunReleasesBetweenSteps(t *testing.T) {
 	s := newScripts(t)
@@ -95,9 +108,10 @@ var generatedLines = []string{
 	`fairlane run step a --stream -- sh -c 'mkdir a && echo a'`,
 	`b=$(fairlane run step b --stream -- sh -c 'echo b; ! mkdir b') || echo "b failed with $?"`,
 	`until fairlane run step c -- sh -c '! mkdir c'; do echo again; done`,
+	// Only a step after the winner's output keeps a busy machine from delaying that behind the loser's.
 	`rm -f decided
 	{ fairlane run step slow -- sh -c 'until [ -e decided ]; do sleep 0.01; done' && echo slow; } &
-	{ fairlane run step fast -- mkdir fast && echo fast && touch decided; } & wait`,
+	{ fairlane run step fast -- mkdir fast && echo fast && fairlane run step printed -- true && touch decided; } & wait`,
 	`fairlane run enqueue d script 'echo child' --raw; fairlane run wait d`,
 	`fairlane run sleep e 1ms; echo slept`,
 }

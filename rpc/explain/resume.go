@@ -88,6 +88,10 @@ func resumeWords(c *logv1.Command, names logNames) (string, bool) {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_SaveCheckpoints:
 		s, bytes := op.SaveCheckpoints, 0
+		if s.GetBusyMs() != 0 {
+			return fmt.Sprintf("%s reports that %s was still busy %dms after its suspension", names.session(s.GetSession()),
+				names.claim(s.GetFence()), s.GetBusyMs()), true
+		}
 		for _, one := range s.GetCheckpoints() {
 			bytes += len(one.GetValue())
 		}

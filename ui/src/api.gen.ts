@@ -1450,7 +1450,6 @@ export interface SaveCheckpointsResponse {
   orders?: string[];
   waits?: WaitStatus[];
   renewed?: boolean;
-  holdMs?: string;
   warning?: string;
 }
 
@@ -1771,6 +1770,7 @@ export interface WaitStatus {
   after?: string;
   timedOut?: boolean;
   remainingMs?: string;
+  holdMs?: string;
 }
 
 export interface WaitingTick {

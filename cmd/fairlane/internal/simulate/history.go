@@ -236,6 +236,7 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 			h.noteChildren(o.byFence[op.EnqueueChildren.GetFence()], op.EnqueueChildren, res.GetChildren())
 		case *logv1.Command_SaveCheckpoints:
 			h.noteSteps(o.byFence[op.SaveCheckpoints.GetFence()], op.SaveCheckpoints, res.GetSave())
+			h.noteResumed(res.GetSave().GetResumed())
 		case *logv1.Command_SignalJob:
 			if res.GetSignal().GetStored() {
 				add(signalStep(m, op.SignalJob, res.GetSignal()))

@@ -66,6 +66,13 @@ func (h *history) noteSteps(r *run, s *logv1.SaveCheckpoints, res *logv1.SaveRes
 	}
 }
 
+// noteResumed takes the waits from a job's latest run, whose worker has withdrawn the suspension.
+func (h *history) noteResumed(job uint64) {
+	if p := h.plans[job]; p != nil && len(p.runs) > 0 {
+		p.runs[len(p.runs)-1].waits = nil
+	}
+}
+
 // waitsOf returns the waits for which a run has just suspended its job, with the time that they have left.
 func waitsOf(m *fsm.Machine, r *run) (waits []*logv1.NewWait) {
 	numbers := slices.Sorted(slices.Values(r.outcome.GetSuspend().GetWaits()))

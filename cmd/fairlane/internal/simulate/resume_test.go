@@ -57,3 +57,21 @@ func TestRenewalsAndConcurrentWaitsAreReplayed(t *testing.T) {
 	s.work(session, 50)
 	wantStarts(t, "as recorded", whatIf(t, s.end(), unchanged), 0, 10, 20, 30, 40, 50, 500, 1000)
 }
+
+// A branch goes on after the suspension, so the job runs again although its signal never arrives.
+func TestWithdrawnSuspensionIsReplayed(t *testing.T) {
+	s := newScene(t)
+	session := s.worker("w", "q:1")
+	s.at(0, enqueue(job("ana", "q")))
+	fence := s.at(0, claim(session, 0))[0].GetClaim().GetFence()
+	save := func(ms int64, c *logv1.SaveCheckpoints) *logv1.SaveResult {
+		c.Session, c.Fence = session, fence
+		return s.at(ms, &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: c}})[0].GetSave()
+	}
+	wait := save(5, &logv1.SaveCheckpoints{Waits: []*logv1.NewWait{{Name: "signal:never", TimeoutMs: 86_400_000}}}).GetWaits()[0]
+	suspend := &logv1.Finish_Suspend{Suspend: &logv1.Suspend{Waits: []uint64{wait.GetNumber()}}}
+	s.at(10, &logv1.Command{Op: &logv1.Command_Finish{Finish: &logv1.Finish{Session: session, Fence: fence, Outcome: suspend}}})
+	save(10, &logv1.SaveCheckpoints{BusyMs: 1})
+	s.work(session, 50)
+	wantStarts(t, "as recorded", whatIf(t, s.end(), unchanged), 0, 10)
+}

@@ -328,9 +328,12 @@ type SaveCheckpointsRequest struct {
 	Waits []*NewWait `protobuf:"bytes,8,rep,name=waits,proto3" json:"waits,omitempty"`
 	// echoed names at most 1000 saved steps whose output the handler also wrote itself when they ran.
 	Echoed []string `protobuf:"bytes,9,rep,name=echoed,proto3" json:"echoed,omitempty"`
-	// forget and check_path each need a request without checkpoints and waits.
-	Forget        *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
-	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
+	// forget, check_path and busy_ms each need a request without checkpoints and waits.
+	Forget    *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
+	CheckPath *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
+	// busy_ms is as in Suspend, for a branch that went on after the handler had returned. The claim can
+	// have ended. Above one minute, it only produces a warning.
+	BusyMs        int64 `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -440,6 +443,13 @@ func (x *SaveCheckpointsRequest) GetCheckPath() *CheckPath {
 		return x.CheckPath
 	}
 	return nil
+}
+
+func (x *SaveCheckpointsRequest) GetBusyMs() int64 {
+	if x != nil {
+		return x.BusyMs
+	}
+	return 0
 }
 
 type NewWait struct {
@@ -648,7 +658,10 @@ type WaitStatus struct {
 	After    uint64 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
 	TimedOut bool   `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// remaining_ms is the time until the deadline of an open wait, or 0 if it has none.
-	RemainingMs   int64 `protobuf:"varint,5,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	RemainingMs int64 `protobuf:"varint,5,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	// hold_ms is how much longer than usual an idle attempt should block on this wait. It is 0 shortly
+	// before the attempt reaches max_run.
+	HoldMs        int64 `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -714,6 +727,13 @@ func (x *WaitStatus) GetTimedOut() bool {
 func (x *WaitStatus) GetRemainingMs() int64 {
 	if x != nil {
 		return x.RemainingMs
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
 	}
 	return 0
 }
@@ -840,8 +860,6 @@ type SaveCheckpointsResponse struct {
 	Waits []*WaitStatus `protobuf:"bytes,5,rep,name=waits,proto3" json:"waits,omitempty"`
 	// renewed is true if no earlier attempt counts toward max_attempts.
 	Renewed bool `protobuf:"varint,6,opt,name=renewed,proto3" json:"renewed,omitempty"`
-	// hold_ms is the minimum time for which overtaken waits should block before they suspend the job.
-	HoldMs int64 `protobuf:"varint,7,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
 	// warning is for the worker's log.
 	Warning       string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -918,13 +936,6 @@ func (x *SaveCheckpointsResponse) GetRenewed() bool {
 		return x.Renewed
 	}
 	return false
-}
-
-func (x *SaveCheckpointsResponse) GetHoldMs() int64 {
-	if x != nil {
-		return x.HoldMs
-	}
-	return 0
 }
 
 func (x *SaveCheckpointsResponse) GetWarning() string {
@@ -1501,7 +1512,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06output\x18\x12 \x01(\fR\x06output\x12\x16\n" +
 	"\x06echoed\x18\x13 \x01(\bR\x06echoed\x12\x18\n" +
 	"\aretried\x18\x14 \x01(\bR\aretried\x12\x17\n" +
-	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xab\x03\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xc4\x03\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1516,7 +1527,8 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06forget\x18\n" +
 	" \x01(\v2\x19.fairlane.v1.ForgetErrorsR\x06forget\x125\n" +
 	"\n" +
-	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPathB\a\n" +
+	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPath\x12\x17\n" +
+	"\abusy_ms\x18\f \x01(\x03R\x06busyMsB\a\n" +
 	"\x05_cost\"\x9f\x01\n" +
 	"\aNewWait\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -1531,14 +1543,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\tCheckPath\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\askipped\x18\x02 \x03(\x04R\askipped\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\x04R\x04last\"\x90\x01\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\"\xa9\x01\n" +
 	"\n" +
 	"WaitStatus\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x1b\n" +
 	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\x12!\n" +
-	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\"\xea\x01\n" +
+	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\x12\x17\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\"\xea\x01\n" +
 	"\rNewCheckpoint\x12/\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1548,16 +1561,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
 	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x96\x02\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x83\x02\n" +
 	"\x17SaveCheckpointsResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x16\n" +
 	"\x06replay\x18\x03 \x01(\bR\x06replay\x12\x16\n" +
 	"\x06orders\x18\x04 \x03(\x04R\x06orders\x12-\n" +
 	"\x05waits\x18\x05 \x03(\v2\x17.fairlane.v1.WaitStatusR\x05waits\x12\x18\n" +
-	"\arenewed\x18\x06 \x01(\bR\arenewed\x12\x17\n" +
-	"\ahold_ms\x18\a \x01(\x03R\x06holdMs\x12\x18\n" +
-	"\awarning\x18\b \x01(\tR\awarning\"{\n" +
+	"\arenewed\x18\x06 \x01(\bR\arenewed\x12\x18\n" +
+	"\awarning\x18\b \x01(\tR\awarningJ\x04\b\a\x10\b\"{\n" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +

@@ -3085,7 +3085,8 @@ type Replay struct {
 	Bytes   int64  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// renewals counts how often a step renewed the attempts.
 	Renewals uint32 `protobuf:"varint,5,opt,name=renewals,proto3" json:"renewals,omitempty"`
-	HoldMs   int64  `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	// busy_ms is that of a SaveCheckpoints which arrived before its attempt's Suspend.
+	BusyMs int64 `protobuf:"varint,6,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	// spared: errors have outlived a failure since the last new step, because a signal depends on them.
 	Spared bool `protobuf:"varint,7,opt,name=spared,proto3" json:"spared,omitempty"`
 	// forgot_fence is the latest claim that sent ForgetErrors.
@@ -3159,9 +3160,9 @@ func (x *Replay) GetRenewals() uint32 {
 	return 0
 }
 
-func (x *Replay) GetHoldMs() int64 {
+func (x *Replay) GetBusyMs() int64 {
 	if x != nil {
-		return x.HoldMs
+		return x.BusyMs
 	}
 	return 0
 }
@@ -3191,8 +3192,10 @@ type Suspension struct {
 	OtherSignals []string `protobuf:"bytes,4,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	Sleep        string   `protobuf:"bytes,5,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	// for_children: the job resumes when all of its children have ended, or one of watched has.
-	ForChildren   bool     `protobuf:"varint,6,opt,name=for_children,json=forChildren,proto3" json:"for_children,omitempty"`
-	Watched       []uint64 `protobuf:"varint,7,rep,packed,name=watched,proto3" json:"watched,omitempty"`
+	ForChildren bool     `protobuf:"varint,6,opt,name=for_children,json=forChildren,proto3" json:"for_children,omitempty"`
+	Watched     []uint64 `protobuf:"varint,7,rep,packed,name=watched,proto3" json:"watched,omitempty"`
+	// session suspended the job.
+	Session       uint64 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3276,6 +3279,13 @@ func (x *Suspension) GetWatched() []uint64 {
 	return nil
 }
 
+func (x *Suspension) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
 type AttemptCost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       int32                  `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -3342,6 +3352,7 @@ type SaveCheckpoints struct {
 	Echoed        []string      `protobuf:"bytes,9,rep,name=echoed,proto3" json:"echoed,omitempty"`
 	Forget        *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
 	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
+	BusyMs        int64         `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3451,6 +3462,13 @@ func (x *SaveCheckpoints) GetCheckPath() *CheckPath {
 		return x.CheckPath
 	}
 	return nil
+}
+
+func (x *SaveCheckpoints) GetBusyMs() int64 {
+	if x != nil {
+		return x.BusyMs
+	}
+	return 0
 }
 
 type NewWait struct {
@@ -3648,6 +3666,7 @@ type WaitStatus struct {
 	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
 	TimedOut      bool                   `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	RemainingMs   int64                  `protobuf:"varint,5,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	HoldMs        int64                  `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3713,6 +3732,13 @@ func (x *WaitStatus) GetTimedOut() bool {
 func (x *WaitStatus) GetRemainingMs() int64 {
 	if x != nil {
 		return x.RemainingMs
+	}
+	return 0
+}
+
+func (x *WaitStatus) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
 	}
 	return 0
 }
@@ -9985,7 +10011,8 @@ type SaveResult struct {
 	Orders  []uint64      `protobuf:"varint,3,rep,packed,name=orders,proto3" json:"orders,omitempty"`
 	Waits   []*WaitStatus `protobuf:"bytes,4,rep,name=waits,proto3" json:"waits,omitempty"`
 	Renewed bool          `protobuf:"varint,5,opt,name=renewed,proto3" json:"renewed,omitempty"`
-	HoldMs  int64         `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	// resumed is the job whose suspension busy_ms has ended.
+	Resumed uint64 `protobuf:"varint,6,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	// dropped: there was no room for output or an error.
 	Dropped bool `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	// retried names a step or a wait that has had another outcome since the checked signal was asked for.
@@ -10059,9 +10086,9 @@ func (x *SaveResult) GetRenewed() bool {
 	return false
 }
 
-func (x *SaveResult) GetHoldMs() int64 {
+func (x *SaveResult) GetResumed() uint64 {
 	if x != nil {
-		return x.HoldMs
+		return x.Resumed
 	}
 	return 0
 }
@@ -11558,9 +11585,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\arecords\x18\x03 \x01(\rR\arecords\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\brenewals\x18\x05 \x01(\rR\brenewals\x12\x17\n" +
-	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\x12\x16\n" +
+	"\abusy_ms\x18\x06 \x01(\x03R\x06busyMs\x12\x16\n" +
 	"\x06spared\x18\a \x01(\bR\x06spared\x12!\n" +
-	"\fforgot_fence\x18\b \x01(\x04R\vforgotFence\"\xd3\x01\n" +
+	"\fforgot_fence\x18\b \x01(\x04R\vforgotFence\"\xed\x01\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
@@ -11569,10 +11596,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\rother_signals\x18\x04 \x03(\tR\fotherSignals\x12\x14\n" +
 	"\x05sleep\x18\x05 \x01(\tR\x05sleep\x12!\n" +
 	"\ffor_children\x18\x06 \x01(\bR\vforChildren\x12\x18\n" +
-	"\awatched\x18\a \x03(\x04R\awatched\";\n" +
+	"\awatched\x18\a \x03(\x04R\awatched\x12\x18\n" +
+	"\asession\x18\b \x01(\x04R\asession\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
-	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xb4\x03\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xcd\x03\n" +
 	"\x0fSaveCheckpoints\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -11587,7 +11615,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06forget\x18\n" +
 	" \x01(\v2\x1d.fairlane.log.v1.ForgetErrorsR\x06forget\x129\n" +
 	"\n" +
-	"check_path\x18\v \x01(\v2\x1a.fairlane.log.v1.CheckPathR\tcheckPathB\a\n" +
+	"check_path\x18\v \x01(\v2\x1a.fairlane.log.v1.CheckPathR\tcheckPath\x12\x17\n" +
+	"\abusy_ms\x18\f \x01(\x03R\x06busyMsB\a\n" +
 	"\x05_cost\"\x9f\x01\n" +
 	"\aNewWait\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -11602,14 +11631,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\tCheckPath\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\askipped\x18\x02 \x03(\x04R\askipped\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\x04R\x04last\"\x90\x01\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\"\xa9\x01\n" +
 	"\n" +
 	"WaitStatus\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x1b\n" +
 	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\x12!\n" +
-	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\"\xee\x01\n" +
+	"\fremaining_ms\x18\x05 \x01(\x03R\vremainingMs\x12\x17\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\"\xee\x01\n" +
 	"\rNewCheckpoint\x123\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -12147,15 +12177,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\xf4\x01\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\xf5\x01\n" +
 	"\n" +
 	"SaveResult\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12\x16\n" +
 	"\x06replay\x18\x02 \x01(\bR\x06replay\x12\x16\n" +
 	"\x06orders\x18\x03 \x03(\x04R\x06orders\x121\n" +
 	"\x05waits\x18\x04 \x03(\v2\x1b.fairlane.log.v1.WaitStatusR\x05waits\x12\x18\n" +
-	"\arenewed\x18\x05 \x01(\bR\arenewed\x12\x17\n" +
-	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\x12\x18\n" +
+	"\arenewed\x18\x05 \x01(\bR\arenewed\x12\x18\n" +
+	"\aresumed\x18\x06 \x01(\x04R\aresumed\x12\x18\n" +
 	"\adropped\x18\a \x01(\bR\adropped\x12\x18\n" +
 	"\aretried\x18\b \x01(\tR\aretried\"x\n" +
 	"\x0eChildrenResult\x12\x12\n" +

@@ -4592,9 +4592,11 @@ type CheckpointRecord struct {
 	IdleMs      int64  `protobuf:"varint,21,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	// due_ms and children say when a wait is over. failed: it timed out, or a child was unsuccessful.
 	// The attempt of a wait is the latest one that it suspended.
-	DueMs         int64    `protobuf:"varint,22,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
-	Children      []uint64 `protobuf:"varint,23,rep,packed,name=children,proto3" json:"children,omitempty"`
-	Failed        bool     `protobuf:"varint,24,opt,name=failed,proto3" json:"failed,omitempty"`
+	DueMs    int64    `protobuf:"varint,22,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	Children []uint64 `protobuf:"varint,23,rep,packed,name=children,proto3" json:"children,omitempty"`
+	Failed   bool     `protobuf:"varint,24,opt,name=failed,proto3" json:"failed,omitempty"`
+	// hold_ms is as in the API's WaitStatus.
+	HoldMs        int64 `protobuf:"varint,25,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4795,6 +4797,13 @@ func (x *CheckpointRecord) GetFailed() bool {
 		return x.Failed
 	}
 	return false
+}
+
+func (x *CheckpointRecord) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 type EndRecord struct {
@@ -5245,7 +5254,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vrefused_job\x18\x03 \x01(\x04R\n" +
 	"refusedJob\x122\n" +
-	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xff\x04\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\x98\x05\n" +
 	"\x10CheckpointRecord\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x123\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
@@ -5272,7 +5281,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\x12\x15\n" +
 	"\x06due_ms\x18\x16 \x01(\x03R\x05dueMs\x12\x1a\n" +
 	"\bchildren\x18\x17 \x03(\x04R\bchildren\x12\x16\n" +
-	"\x06failed\x18\x18 \x01(\bR\x06failed\"=\n" +
+	"\x06failed\x18\x18 \x01(\bR\x06failed\x12\x17\n" +
+	"\ahold_ms\x18\x19 \x01(\x03R\x06holdMs\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\t\n" +
