@@ -101,6 +101,24 @@ const handlers: Record<string, (args: Args, run: DurableRun) => unknown> = {
     return await run.step("record", () => pay(args, "record", verdict));
   },
 
+  /** late works outside a step until the job has been suspended. */
+  async late(args, run) {
+    const approval = run.waitForSignal("approve", day).then(() => "approve"),
+      branch = async () => {
+        await setTimeout(200);
+        if (args.mode === "step") await run.step("ask", () => pay(args, "ask", null));
+        return await run.waitForSignal("go", day).then(() => "go");
+      };
+    if (args.mode !== "listener") return await Promise.race([approval, branch()]);
+    approval.catch(() => {});
+    return await setTimeout(200, "done");
+  },
+
+  async ignoresSuspension(_, run) {
+    await run.waitForSignal("go", day).catch(() => setTimeout(20));
+    return "done";
+  },
+
   timeouts: (_, run) =>
     Promise.race([
       run.waitForSignal("a", day),

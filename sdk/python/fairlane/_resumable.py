@@ -38,12 +38,15 @@ class Resumable:
     _warn: Warn
     _pid = 0  # of the process that runs the attempt
     _thread = 0  # that calls the handler
+    _task = 0  # the id of the task that awaits it
     _middleware: Sequence[Middleware] = ()
     _resume: Resume | None = None  # most jobs never need one
     _preamble: bytearray | None = None  # the start of the output, until there is a Resume
 
     def _resuming(self) -> Resume:
-        return self._resume or vars(self).setdefault("_resume", Resume(self._sink, self._pid, self._thread, bytes(self._preamble or b"")))
+        return self._resume or vars(self).setdefault(
+            "_resume", Resume(self._sink, self._pid, self._thread, self._task, bytes(self._preamble or b""))
+        )
 
     def _blocking(self, method: str) -> Resume:
         with contextlib.suppress(RuntimeError):

@@ -185,6 +185,32 @@ async def review(r, run, log):
 
 
 @program
+async def late_branch(r, run, log):
+    async def branch():
+        await r.pause(1.3)  # longer than an attempt stays idle
+        await r.step("ask", log.paid, "ask")
+        return await r.wait_for_signal("reject", HOUR)
+
+    approval, how = r.start(r.wait_for_signal("approve", HOUR)), run.labels["how"]
+    if how == "listener":
+        await r.pause(1.3)
+        return "no"
+    return await (branch() if how == "inline" else winner(r, approval, r.start(branch())))
+
+
+@program
+async def cancelled_branch(r, run, log):
+    async def branch():
+        await asyncio.sleep(0.2)
+        await r.step("ask", log.set, "asked")
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(branch())
+        approval = group.create_task(r.wait_for_signal("go", HOUR))
+    return approval.result()
+
+
+@program
 async def two_timeouts(r, run, log):
     async def wait(name, timeout):
         with suppress(SignalTimeout):

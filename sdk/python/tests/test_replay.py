@@ -152,6 +152,14 @@ class ThreadsTest(OnWorker, Cases, unittest.TestCase):
         job.signal("reject", "no")
         self.assertEqual((job.wait(PATIENCE), self.log.calls), ("no", ["no"]))
 
+    def test_a_branch_that_goes_on_after_the_suspension_counts(self):
+        self.work(3)
+        outliving = () if self.processes else ("race",)  # a handler process cannot report after its handler has ended
+        jobs = [self.start(replaying.late_branch, how=how) for how in ("listener", "inline", *outliving)]
+        for job in jobs:
+            job.signal("reject", "no")
+        self.assertEqual({job.wait(PATIENCE) for job in jobs}, {"no"})
+
     def test_a_waiting_branch_lets_the_other_finish(self):
         self.work()
         job = self.suspended(self.start(replaying.waiting_branch), "go")
@@ -220,6 +228,14 @@ class AsyncTest(ThreadsTest):
         self.work()
         job = self.approved(replaying.timeout_beside_a_backoff)
         self.assertEqual((job.wait(PATIENCE), job.get().attempt), ("ask", 2))
+
+    @unittest.skipIf(sys.version_info < (3, 11), "needs task groups")
+    def test_a_wait_does_not_cancel_a_task_that_is_about_to_call_a_step(self):
+        self.work()
+        job = self.start(replaying.cancelled_branch)
+        self.log.wait("asked")
+        job.signal("go", "yes")
+        self.assertEqual(job.wait(PATIENCE), "yes")
 
     @unittest.skipIf(sys.version_info < (3, 11), "needs task groups")
     def test_outcomes_keep_their_meaning_in_a_task_group(self):

@@ -9,7 +9,20 @@ const maxCount = 10_000,
 const order = (["step", "cursor", "child", "signal", "error", "wait"] as const).map(wireType);
 
 /** `position` numbers the checkpoints as they are stored. A wait has `children` or a `deadline`. */
-export type Kept = Stored & { sequence?: number; position?: number; children?: string[]; deadline?: number };
+export type Kept = Stored & {
+  sequence?: number;
+  position?: number;
+  children?: string[];
+  deadline?: number;
+  holdMs?: number;
+};
+
+/** extendHolds reports whether a job that was suspended for these waits should run again, because it was not idle. */
+export function extendHolds(waits: Kept[], { busyMs = 0 }: Suspend): boolean {
+  const isNew = waits.some(({ holdMs = 0 }) => busyMs > holdMs / 10);
+  if (isNew) for (const wait of waits) wait.holdMs = (wait.holdMs ?? 0) + 1000 + 10 * busyMs;
+  return isNew;
+}
 
 const isRecord = ({ type }: Stored): boolean => type === wireType("error") || type === wireType("wait");
 
@@ -22,7 +35,6 @@ export class FakeCheckpoints {
   /** order is the latest order or number, and records is the number of errors and waits. */
   order = 0;
   records = 0;
-  holdMs = 0;
   private position = 0;
   private readonly all = new Map<string, Kept>();
   private bytes = 0;
@@ -72,7 +84,7 @@ export class FakeCheckpoints {
         this.put({ ...one, ...by, sequence, number, order: number });
       return number;
     });
-    return { replay: true, orders, holdMs: this.holdMs };
+    return { replay: true, orders };
   }
 
   /** forget drops all errors. A cluster keeps those that an approval may depend on. */
@@ -82,12 +94,11 @@ export class FakeCheckpoints {
   }
 
   /** suspend returns the waits of a suspension, by deadline. */
-  suspend({ waits = [], skipped = [], busyMs = 0 }: Suspend): Kept[] {
+  suspend({ waits = [], skipped = [] }: Suspend): Kept[] {
     const numbered = (numbers: number[]) =>
       this.values().filter((one) => one.deadline && numbers.includes(Number(one.number)));
     // A handler that has left an earlier wait behind polls with a cursor, and needs its failed step to run again.
     if (numbered(skipped).length) this.forget();
-    this.holdMs = Math.max(this.holdMs, 2 * busyMs);
     return numbered(waits).sort((a, b) => a.deadline! - b.deadline! || 0);
   }
 

@@ -9,7 +9,7 @@ import { isBytes } from "../values.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import type { Backend } from "../worker/resume/claim.js";
 import type { Suspend } from "../worker/resume/errors.js";
-import { FakeCheckpoints } from "./checkpoints.js";
+import { extendHolds, FakeCheckpoints } from "./checkpoints.js";
 import { checkJob } from "./limits.js";
 import { FakeWaits } from "./waits.js";
 
@@ -62,7 +62,7 @@ export class History {
   resume(suspension: Suspend | undefined): void {
     if (!suspension) return this.checkpoints.forget();
     const waits = this.checkpoints.suspend(suspension);
-    if (!this.waits().settle(waits) && !suspension.busyMs)
+    if (!this.waits().settle(waits) && !extendHolds(waits, suspension))
       this.now = waits.find(({ name }) => name.startsWith("sleep:"))?.deadline ?? this.now;
   }
 

@@ -3,7 +3,7 @@ import { FairlaneError, reasonOf } from "../errors.js";
 import { toBase64, type Json } from "../wire.js";
 import type { Suspend } from "../worker/resume/errors.js";
 import { splitWaitName } from "../worker/resume/waits.js";
-import { FakeCheckpoints, type Kept } from "./checkpoints.js";
+import { extendHolds, FakeCheckpoints, type Kept } from "./checkpoints.js";
 import {
   isSuspended,
   isUnfinished,
@@ -121,7 +121,7 @@ export class FakeResume {
       this.timeouts.delete(entry);
       return true;
     };
-    if (suspension.busyMs || resume.wake()) return;
+    if (extendHolds(waits, suspension) || resume.wake()) return;
     const [signal, ...others] = names("signal"),
       sleeps = names("sleep"),
       sinceMs = entry.clock.now(entry);

@@ -26,7 +26,13 @@ export class FakeWaits {
       );
     });
     this.settle(waits);
-    return waits.map(({ number, order, after }) => ({ number, order, after, remainingMs: pollMs }));
+    return waits.map(({ number, order, after, holdMs }) => ({
+      number,
+      order,
+      after,
+      holdMs,
+      remainingMs: pollMs,
+    }));
   }
 
   /** settle gives an order to those of the waits that have ended, and reports whether any is over. */

@@ -8,7 +8,7 @@ import { sleep } from "../time.js";
 import { within } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
-import type { Backend } from "./resume/claim.js";
+import { reportBusy, type Backend } from "./resume/claim.js";
 import { Running } from "./run.js";
 import { jobOf } from "./work.js";
 
@@ -66,6 +66,8 @@ export class Attempts {
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       results: (query) => readResults(client, running.run.id, query, running.signal()),
       backend: () => this.backend(session, fence, leaseMs),
+      busy: (busyMs) =>
+        void reportBusy(this.backend(session, fence, leaseMs), { job: running.run.id, fence, busyMs }, log),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
     });
     this.running.set(fence, running);

@@ -108,6 +108,7 @@ export type ToRoom =
   | { t: "exit" };
 
 export type FromRoom =
+  | ({ t: "busy" } & Busy)
   | { t: "loaded" }
   | { t: "broken"; error: Thrown }
   | { t: "stray"; job: string | undefined; error: Thrown }
@@ -116,6 +117,13 @@ export type FromRoom =
   | { t: "reaped"; pid: number }
   /** retire: code that a finished job left behind wants the thread to exit. */
   | { t: "retire" };
+
+/** Busy says how long after its suspension a branch of an attempt went on. */
+export interface Busy {
+  job: string;
+  fence: string;
+  busyMs: number;
+}
 
 export type ToJob =
   | Reply

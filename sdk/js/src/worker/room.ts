@@ -62,6 +62,7 @@ class Attempt {
         });
         return this.remote.operations;
       },
+      busy: (busyMs) => tell({ t: "busy", job: this.running.run.id, fence, busyMs }),
       watch: (signal) => this.watch(signal),
     });
     port.on("message", (m: ToJob) => this.take(m));

@@ -13,6 +13,7 @@ import type { Handling } from "./execute.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { firstInstance, pack, unpack } from "./portable.js";
 import { room as program } from "./programs.js";
+import { reportBusy, type Backend } from "./resume/claim.js";
 import { answer } from "./resume/remote.js";
 import type { Results, Running } from "./run.js";
 import { Discard } from "./steer.js";
@@ -100,6 +101,8 @@ class Room {
   /** why is the error of a job whose thread exits. */
   private why: unknown;
   private gone: (() => void) | undefined;
+  /** backend is that of the latest job with checkpoints. The earlier ones had the same session, or a dead one. */
+  private backend: Backend | undefined;
   /** children has the fencing token of the attempt that started each live child process, by pid. */
   private readonly children = new Map<number, string | undefined>();
 
@@ -140,6 +143,7 @@ class Room {
       if (m.t === "loaded") loaded();
       else if (m.t === "spawned") this.children.set(m.pid, m.fence);
       else if (m.t === "reaped") this.children.delete(m.pid);
+      else if (m.t === "busy") void reportBusy(this.backend!, m, log);
       else if (m.t === "stray") log("warn", strayMessage, { job: m.job }, unpack(m.error));
       else {
         if (m.t === "broken") this.why = cannotLoad(file, unpack(m.error));
@@ -199,8 +203,11 @@ class Room {
           else if (m.t === "cost") run.setCost(m.cost);
           else if (m.t === "warn") running.warnings?.(m.cause, m.message, { job: run.id });
           else if (m.t === "result") void nextResult(m);
-          else if (m.t === "resume") void answer(running.resumeState(), m).then(send);
-          else {
+          else if (m.t === "resume") {
+            const state = running.resumeState();
+            this.backend = state.backend;
+            void answer(state, m).then(send);
+          } else {
             // If the handler has set no interval, that of the middleware on this thread applies.
             if (m.intervalMs !== undefined) run.setOutputInterval(m.intervalMs);
             run.write(m.data).then(

@@ -132,6 +132,8 @@ export interface RunPort {
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
   cost?(cost: number): void;
+  /** busy reports that a branch has gone on after its suspended handler had ended. */
+  busy?(busyMs: number): void;
   /** watch is given the signal when it is created. */
   watch?(signal: AbortSignal): void;
   /** stray reports an error of the attempt that nobody awaits. */
@@ -295,6 +297,10 @@ export class Running implements Attempt {
   /** renew is called when the earlier attempts no longer count toward maxAttempts. */
   renew(): void {
     Object.assign(this.run, { charged: 0, lastAttempt: this.run.maxAttempts === 1 });
+  }
+
+  reportBusy(busyMs: number): void {
+    this.port.busy?.(busyMs);
   }
 
   resumeState(): ResumeState {

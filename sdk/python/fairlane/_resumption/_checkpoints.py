@@ -75,6 +75,7 @@ class Record:
     echoed: bool = False
     retried: bool = False
     timed_out: bool = False
+    hold: float = 0.0  # seconds by which the cluster extends the grace period of a wait
     listed: bool = False  # an earlier attempt recorded it
     fresh: bool = False  # this attempt has saved or polled it
     sent: bool = False  # this attempt has sent all fields of the wait
@@ -116,6 +117,9 @@ class Checkpoints(ABC):
     def release(self) -> None:
         """Stop the handler, so that the job is released. Only a worker that is shutting down does so."""
         raise NotImplementedError
+
+    def report_busy(self, busy_ms: str) -> None:  # noqa: B027
+        """Report in the background that a branch has gone on after its suspended handler had ended. Only a worker does so."""
 
     def warn(self, message: str) -> None:
         """Log a warning about the job, once."""

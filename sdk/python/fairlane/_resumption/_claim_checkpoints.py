@@ -60,6 +60,20 @@ class ClaimCheckpoints(Checkpoints):
         with contextlib.suppress(FairlaneError):
             run(session.core.call(SAVE, lambda _: message, call=Call(harmless=True), scope=session.scope, deadline=clock() + COST_PATIENCE))
 
+    def report_busy(self, busy_ms: str) -> None:
+        session = self._session
+        message = {"session": session.id, "fence": str(self._claim.fence), "busyMs": busy_ms}
+
+        def send() -> None:
+            try:
+                warning = run(session.core.call(SAVE, lambda _: message, call=Call(harmless=True), scope=session.scope)).get("warning")
+            except FairlaneError as error:
+                warning = f"cannot resume the job for a step or a wait that was called after its suspension: {error}"
+            if warning and not session.scope.ended:
+                self.warn(warning)
+
+        threading.Thread(target=send, name="fairlane checkpoints", daemon=True).start()
+
     def _credentials(self, method: str) -> Message:
         claim = self._claim
         fields: Message = {"fence": str(claim.fence)} if method in (SAVE, ENQUEUE, LIST) else {}

@@ -29,7 +29,6 @@ class Journal:
     def __init__(self, sink: Sink, pid: int, sequencer: Sequencer) -> None:
         self.pid = pid or os.getpid()
         self.renewed = False  # no earlier attempt counts toward max_attempts
-        self.hold = 0.0  # seconds for which overtaken waits block
         self.next_poll = math.inf
         self._sink = sink
         self._sequencer = sequencer
@@ -95,12 +94,11 @@ class Journal:
 
     def _apply(self, waits: Sequence[Record], response: Message) -> None:
         self.renewed |= response.get("renewed", False)
-        self.hold = max(self.hold, int(response.get("holdMs", 0)) / 1000)
         for record, status in zip(waits, response.get("waits", ()), strict=False):
             if record.order:  # a later response has overtaken this one
                 continue
             record.number, record.order, record.after = (int(status.get(name, 0)) for name in ("number", "order", "after"))
-            record.fresh, record.timed_out = True, status.get("timedOut", False)
+            record.fresh, record.timed_out, record.hold = True, status.get("timedOut", False), int(status.get("holdMs", 0)) / 1000
             self.next_poll = min(self.next_poll, clock() + (int(status.get("remainingMs", 0)) / 1000 or math.inf))
         for wait in list(self._sequencer.blocked) if waits else ():
             if wait.record and wait.record.order:

@@ -25,7 +25,7 @@ from ._journal import Journal
 from ._operation import AsyncOperation, Operation, running_loop, until_done
 from ._sequencer import Sequencer
 from ._step_errors import DELIVERED
-from ._suspension import Suspending
+from ._suspension import Suspending, offloading_task
 from ._transcript import Transcript
 
 if TYPE_CHECKING:
@@ -43,8 +43,8 @@ GRACE = 0.04  # seconds of idleness before a handler without concurrent branches
 class Resume:
     """Created on an attempt's first use of checkpoints. ``preamble`` is the output so far. Thread-safe."""
 
-    def __init__(self, sink: Sink, pid: int, thread: int, preamble: bytes) -> None:
-        self.sequencer = Sequencer(thread)
+    def __init__(self, sink: Sink, pid: int, thread: int, task: int, preamble: bytes) -> None:
+        self.sequencer = Sequencer(thread, task)
         self.journal = Journal(sink, pid, self.sequencer)
         self.transcript = Transcript(preamble)
         self.classes = Classes()
@@ -81,8 +81,7 @@ class Resume:
         """Wrap a step, an enqueue or a wait. Unless it raises, it uses up ``names``."""
         operation, used = operation or Operation(), set[tuple[str, str]]()
         try:
-            if self.suspension:
-                self.suspension.continued(sys.exc_info()[1])
+            self._note_call()
             self.check()
             for name in names:
                 check_name(what, name)
@@ -103,6 +102,14 @@ class Resume:
             if isinstance(operation.caller, asyncio.Task) and not isinstance(error, (Exception, asyncio.CancelledError)):
                 operation.caller.add_done_callback(_retrieve)
             raise
+
+    def _note_call(self) -> None:
+        """Report a call that shows that a suspended attempt was not idle."""
+        with self._lock:
+            if not (self.suspension and self.suspension.continued(sys.exc_info()[1]) and self._ended):
+                return  # before the end, the outcome carries the report
+        with contextlib.suppress(RuntimeError):  # a handler process has lost its channel for this job
+            self.checkpoints.report_busy(self.suspension.report["busyMs"])
 
     @contextlib.contextmanager
     def tracking(self, operation: Operation) -> Generator[None, None, None]:
@@ -229,6 +236,7 @@ class Resume:
         with self._lock:
             executor = self._executor = self._executor or ThreadPoolExecutor(THREADS, "fairlane checkpoints")
         context = contextvars.copy_context()
+        context.run(offloading_task.set, asyncio.current_task())
         future = asyncio.get_running_loop().run_in_executor(executor, lambda: context.run(function, *args))
         return await until_done(future, lambda: False)
 
@@ -255,7 +263,6 @@ class Resume:
         with self._lock:
             if self.suspension:
                 self.suspension.continued(sys.exc_info()[1] if raised else None, ended=True)
-                self.suspension.idle_since = None
             self._drop_waits()
             if not (raised or self.suspension or self.unawaited):
                 return

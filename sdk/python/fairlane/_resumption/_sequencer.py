@@ -34,8 +34,9 @@ _ids = itertools.count(1)
 class Sequencer:
     """``lock`` guards its state and that of its operations. The caller holds it, except for ``until`` and ``request``."""
 
-    def __init__(self, thread: int) -> None:
-        self._thread = thread  # that runs the handler, or 0 if that is unknown
+    def __init__(self, thread: int, task: int) -> None:
+        self.thread = thread  # that runs the handler, or 0 if that is unknown
+        self._task = task  # the id of an async handler's task, or 0
         self.id = next(_ids)
         self.lock = threading.RLock()
         self.history = History()
@@ -43,7 +44,7 @@ class Sequencer:
         self.active: dict[Operation, None] = {}
         self.started: set[Operation] = set()  # the active steps whose functions have been called
         self.blocked: OrderedDict[Operation, None] = OrderedDict()  # open waits; the first one polls for all
-        self.concurrent = False  # a function has run beside another operation, or the handler has branched into threads
+        self.concurrent = False  # a function has run beside another operation, or the handler has branched
         self.delivered = 0  # the highest order
         self.last = 0  # the latest order
         self.began = clock()
@@ -81,7 +82,9 @@ class Sequencer:
         operation.after, operation.turns = self.delivered, self._turns
         operation.idle_ms, self._progressed = int((now - self._progressed) * 1000), now
         self.concurrent |= len(self.started) > len(list(operation.ancestors()))
-        self.concurrent |= not operation.loop and self._thread not in (0, operation.caller)
+        self.concurrent |= not operation.loop and self.thread not in (0, operation.caller)
+        # The suspension of one task often cancels the others, so they need time to call an operation.
+        self.concurrent |= operation.type == WAIT and operation.loop is not None and self._task not in (0, id(operation.caller))
         if self._receiver and not operation.loop and self._receiver.caller == operation.caller:
             self._receiver = None
         self.count_call(operation)

@@ -86,19 +86,19 @@ class Wait:
         waits = {one: one.record for one in sequencer.blocked if one.record and one.record.sent}
         if not operation.blocks_loop and len(waits) < len(sequencer.blocked):  # one is still being sent
             return poll
-        overtaken = [sequencer.delivered > record.after for record in waits.values()]
-        if any(overtaken) or sequencer.concurrent:
-            left = sequencer.changed + max(BUSY_GRACE, resume.journal.hold if all(overtaken) else 0) - clock()
+        hold = min((record.hold for record in waits.values()), default=0.0)
+        is_busy = sequencer.concurrent or any(sequencer.delivered > record.after for record in waits.values())
+        if is_busy or hold:
+            left = sequencer.changed + (BUSY_GRACE if is_busy else resume.grace) + hold - clock()
         else:
             left, poll = operation.linger("idle", sequencer.changed, resume.grace), math.inf
         if left > 0 and not operation.blocks_loop:
             return min(left, poll)
-        resume.suspend(self._suspension(waits, all(overtaken)))
+        resume.suspend(self._suspension(waits))
 
-    def _suspension(self, waits: dict[Operation, Record], overtaken: bool) -> Suspending:
+    def _suspension(self, waits: dict[Operation, Record]) -> Suspending:
         sequencer = self._sequencer
-        suspension = Suspending(receivers={one.caller for one in waits}, extended=self._resume.journal.hold > BUSY_GRACE)
-        suspension.idle_since = sequencer.changed if overtaken else None
+        suspension = Suspending(receivers={one.caller for one in waits}, thread=sequencer.thread)
         suspension.report["waits"] = [str(number) for number in sorted({one.number for one in waits.values()})]
         if sequencer.history.replayed_error:
             suspension.report["skipped"] = sequencer.history.skipped()

@@ -127,6 +127,7 @@ def _attempt(
 
 
 async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> bytes:
+    run._task = id(asyncio.current_task())
     async with AsyncExitStack() as stack:
         for one in middleware:
             await stack.enter_async_context(one.around_async_handler(run))
@@ -151,6 +152,7 @@ async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: 
 
 async def _with_steps(awaitable: Awaitable[Any], run: Run) -> Any:
     """Await what a ``def`` handler returned, and then its running steps, because a process's event loop stops afterwards."""
+    run._task = id(asyncio.current_task())
     try:
         result = await awaitable
     except (*_RAISED, asyncio.CancelledError):

@@ -1,10 +1,11 @@
 import { explainOldNode } from "../../control.js";
 import { isSessionEnd, reasonOf } from "../../errors.js";
+import type { Log } from "../../log.js";
 import type { Middleware } from "../../middleware.js";
 import type { Payloads } from "../../payloads.js";
 import { onAbort } from "../../time.js";
 import type { Json } from "../../wire.js";
-import type { Status } from "../messages.js";
+import type { Busy, Status } from "../messages.js";
 import type { Running } from "../run.js";
 
 /** Backend is the cluster, or a fake of it, as one attempt's checkpoints need it. */
@@ -19,6 +20,23 @@ export interface Backend {
   stop(status: Status): void;
   /** isDraining reports whether a graceful shutdown has begun. */
   isDraining?(): boolean;
+}
+
+/** busyPatienceMs is how long reportBusy resends its request. */
+const busyPatienceMs = 60_000;
+
+/** reportBusy is for a branch that has outlived its suspended handler, so the claim can have ended. */
+export async function reportBusy(backend: Backend, { job, fence, busyMs }: Busy, log: Log): Promise<void> {
+  try {
+    const request = { session: backend.session, fence, busyMs },
+      signal = AbortSignal.timeout(busyPatienceMs),
+      { warning } = await backend.call("ResumeService/SaveCheckpoints", request, signal);
+    if (warning) log("warn", `fairlane: ${warning as string}`, { job });
+  } catch (error) {
+    const message =
+      "fairlane: cannot resume the job for a step or a wait that was called after its suspension";
+    log("warn", message, { job }, error);
+  }
 }
 
 export const isQuota = (error: unknown): boolean =>

@@ -43,10 +43,9 @@ export class Replay {
   private drained: (() => void) | undefined;
   /** isConcurrent is true once a step's function has run beside another operation. */
   private isConcurrent = false;
-  private holdMs = 0;
   private timer: NodeJS.Timeout | undefined;
-  /** idleSince is set if the attempt was suspended for waits that may all have lost their races. */
-  private idleSince: number | undefined;
+  /** suspendedAt is set while the attempt could turn out not to have been idle. */
+  private suspendedAt: number | undefined;
   private busyMs: number | undefined;
 
   constructor(
@@ -155,7 +154,6 @@ export class Replay {
   /** accept applies the response to a request that named these waits. */
   accept(response: SaveResponse, waits: { name: string }[]): void {
     if (response.renewed) this.running.renew();
-    this.holdMs = Math.max(this.holdMs, response.holdMs);
     response.waits.forEach((status, i) => this.waits.update(waits[i]!.name, status));
   }
 
@@ -178,48 +176,48 @@ export class Replay {
     if (!order.isEmpty || !steps.areBlocked) return waits.poll(true);
     if (steps.postponed.length) return this.inBackground(() => this.state.release());
     if (!waits.areBlocked) return waits.poll(false);
-    const overtaken = waits.overtaken(),
-      isBrief = overtaken === "none" && !this.isConcurrent,
-      briefMs = this.isFake ? 0 : graceMs,
-      periodMs = isBrief ? briefMs : Math.max(concurrentGraceMs, overtaken === "all" ? this.holdMs : 0),
+    const briefMs = this.isFake ? 0 : graceMs,
+      periodMs = (this.isConcurrent || waits.isOvertaken() ? concurrentGraceMs : briefMs) + waits.holdMs(),
       leftMs = order.busyAt + periodMs - performance.now();
-    waits.poll(!isBrief && leftMs > 0);
+    waits.poll(periodMs > briefMs && leftMs > 0);
     if (leftMs > 0) this.timer = setTimeout(() => order.wake(), Math.min(Math.ceil(leftMs), longest));
-    else this.inBackground(() => this.suspend(overtaken === "all"));
+    else this.inBackground(() => this.suspend());
   }
 
   private inBackground(work: () => unknown): void {
     this.essential(this.order.request(work)).catch(() => {});
   }
 
-  private async suspend(mayBeBusy: boolean): Promise<void> {
+  private async suspend(): Promise<void> {
     const { first, numbers } = this.waits.describe(),
       skipped = this.steps.hasReplayedError ? this.records.skipped() : undefined;
-    const since = mayBeBusy ? this.order.busyAt : undefined;
+    const now = numbers.length ? performance.now() : undefined;
     this.suspended = new Suspended(first.signal, first.sleep);
-    this.idleSince = since;
+    this.suspendedAt = now;
     try {
       await this.state.suspend(first, numbers.length ? { waits: numbers, skipped } : first);
     } finally {
       // What the handler does in this turn is its reaction to Suspended.
-      this.idleSince = undefined;
+      this.suspendedAt = undefined;
       this.interrupt(this.suspended);
     }
     await this.order.turn();
-    this.idleSince = since;
+    this.suspendedAt = now;
   }
 
   /** noteBusy is called when the handler goes on, which shows that a suspended attempt was not idle. */
   noteBusy(): void {
-    if (this.idleSince !== undefined) this.busyMs ??= Math.ceil(performance.now() - this.idleSince);
+    if (this.suspendedAt === undefined || this.busyMs) return;
+    this.busyMs = Math.floor(performance.now() - this.suspendedAt) + 1;
+    if (this.closed) this.running.reportBusy(this.busyMs);
   }
 
   /** close is called when the handler has ended. Unless it succeeded, the running steps can finish and save. */
   async close(failure: Failure | undefined): Promise<void> {
     if (this.closed) return;
+    if (!failure || !findCauses(failure.error, (one) => one instanceof Suspended).length) this.noteBusy();
     this.closed = true;
     this.order.stopHolding();
-    if (!failure || !findCauses(failure.error, (one) => one instanceof Suspended).length) this.noteBusy();
     const { running, steps } = this,
       suspended = await this.state.close(this.busyMs);
     if (!failure && !suspended && !this.fatal) await steps.writeSkipped(Infinity);

@@ -50,13 +50,13 @@ export interface WaitStatus {
   order: number;
   after: number;
   remainingMs: number;
+  holdMs?: number;
 }
 
 export interface SaveResponse {
   order: number;
   waits: WaitStatus[];
   renewed?: boolean;
-  holdMs: number;
 }
 
 /** Saves makes the SaveCheckpoints requests of one attempt. */
@@ -173,7 +173,6 @@ export class Saves {
       order: Number(orders?.[0] ?? 0),
       waits: waits.map(statusOf),
       renewed,
-      holdMs: Number(response["holdMs"] ?? 0),
     };
   }
 }
@@ -187,6 +186,7 @@ function statusOf(status: Json): WaitStatus {
     number: field("number"),
     after: field("after"),
     remainingMs: field("remainingMs"),
+    holdMs: field("holdMs"),
   };
 }
 

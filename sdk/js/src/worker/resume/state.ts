@@ -69,7 +69,7 @@ export class ResumeState {
 
   constructor(
     private readonly running: Running,
-    private readonly backend: Backend,
+    readonly backend: Backend,
   ) {
     this.calls = new ClaimCalls(running, backend);
     this.saves = new Saves(running, backend, this.calls);
@@ -110,9 +110,7 @@ export class ResumeState {
     const { type, name, value, durationMs } = outcome,
       { saves } = this;
     if (!saves.replays)
-      return type === "step"
-        ? await saves.store({ type, name, value, durationMs })
-        : { order: 0, holdMs: 0, waits: [] };
+      return type === "step" ? await saves.store({ type, name, value, durationMs }) : { order: 0, waits: [] };
     this.hasErrors ||= type === "error";
     return await saves.store({ ...outcome, output: await saves.sealOutput(name, output) }, waits);
   }
@@ -192,7 +190,7 @@ export class ResumeState {
   async sendWaits(waits: NewWait[]): Promise<SaveResponse> {
     if (this.saves.replays === undefined) await this.saves.confirmClaim();
     if (this.saves.replays) return await this.saves.sendPatiently({ waits });
-    return { order: 0, holdMs: 0, waits: await Promise.all(waits.map((wait) => this.evaluate(wait))) };
+    return { order: 0, waits: await Promise.all(waits.map((wait) => this.evaluate(wait))) };
   }
 
   /** evaluate returns the status of a wait in a cluster that does not record waits. */

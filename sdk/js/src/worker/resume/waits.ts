@@ -159,13 +159,17 @@ export class Waits {
     return [...this.open].filter(([, { status }]) => status?.number).map(([name]) => ({ name }));
   }
 
-  /** overtaken says how many of the blocked waits may have lost a race. */
-  overtaken(): "none" | "some" | "all" {
+  /** isOvertaken reports whether a blocked wait may have lost a race. */
+  isOvertaken(): boolean {
     const { highest, count } = this.replay.order;
-    let overtaken = 0;
-    for (const { status, delivered } of this.open.values())
-      if (count > delivered || highest > (status?.after ?? Infinity)) overtaken++;
-    return overtaken === this.open.size ? "all" : overtaken ? "some" : "none";
+    return [...this.open.values()].some(
+      ({ status, delivered }) => count > delivered || highest > (status?.after ?? Infinity),
+    );
+  }
+
+  /** holdMs returns by how much the cluster extends the grace period of the blocked waits. */
+  holdMs(): number {
+    return [...this.open.values()].reduce((ms, { status }) => Math.min(ms, status?.holdMs ?? 0), Infinity);
   }
 
   /** describe returns the first blocked wait, preferably one that has lost no race, and the numbers of all. */
