@@ -110,15 +110,17 @@ func (p *promises) pending() []*worldJob {
 
 // isPromised reports whether the bound covers a job: the jobs with which it shares a limit must be
 // in its queue, and need no less of a worker. So must its user's jobs in that queue, if another worker
-// could use up that user's turns with them. Under a rate per cluster, those must have the limit too.
+// could use up that user's turns with them, or a warm lane while another lane has the resources. Under
+// a rate per cluster, those must have the limit too.
 func (p *promises) isPromised(j *logv1.NewJob) bool {
+	spendsTurns := len(p.workers) > 1 || p.affinities && p.twoQueues
 	return !slices.ContainsFunc(p.sorts, func(s *jobSort) bool {
 		o := s.spec
 		if p.cluster.GetRate() != nil && o.GetUser() == j.GetUser() && o.GetQueue() == j.GetQueue() &&
 			strings.Contains(j.GetLimits().GetLimitedBy(), "api") && !strings.Contains(o.GetLimits().GetLimitedBy(), "api") {
 			return true
 		}
-		shares := o.GetUser() == j.GetUser() && (p.perUserTotal > 0 || (p.perUserInQueue > 0 || len(p.workers) > 1) && o.GetQueue() == j.GetQueue())
+		shares := o.GetUser() == j.GetUser() && (p.perUserTotal > 0 || (p.perUserInQueue > 0 || spendsTurns) && o.GetQueue() == j.GetQueue())
 		for _, limit := range strings.Fields(j.GetLimits().GetLimitedBy()) {
 			shares = shares || strings.Contains(o.GetLimits().GetLimitedBy(), limit) && (limit == "api" || o.GetUser() == j.GetUser())
 		}

@@ -14,7 +14,8 @@ var failedSeeds = map[string][]uint64{
 
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
 	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
-	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
+	// It also excludes 41849183, in which a user's small warm jobs spend the turns of her GPU job.
+	"TestPromises": {119, 1404, 231, 687, 68, 46001779, 41849183},
 	// The end of a full lane's oldest claim opens a scarce limit (the first three) or lifts a hold (3414).
 	// In 4594 a success makes another worker back off, and in 108639639 a new worker starts a hold.
 	"TestOrderIsTrue": {108632298, 108637050, 9969, 3414, 4594, 108639639},
