@@ -114,6 +114,17 @@ const handlers: Record<string, (args: Args, run: DurableRun) => unknown> = {
     return await setTimeout(200, "done");
   },
 
+  /** stalled goes on from a timer that is already due when its wait throws. */
+  async stalled(_, run) {
+    if (run.attempt > 1) return "done";
+    await run.waitForSignal("never", day).catch(() => {
+      const timer = setTimeout(1);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+      return timer;
+    });
+    return "suspended";
+  },
+
   async ignoresSuspension(_, run) {
     await run.waitForSignal("go", day).catch(() => setTimeout(20));
     return "done";

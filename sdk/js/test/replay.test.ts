@@ -41,6 +41,7 @@ const cases: Case[] = [
   { handler: "late wait", signals, result: "go", needsCluster: true },
   { handler: "late step", signals, result: "go", calls: "ask", needsCluster: true },
   { handler: "late listener", result: "done" },
+  { handler: "stalled", result: "done", needsCluster: true },
   { handler: "ignoresSuspension", signals, result: "done" },
   { handler: "timeouts", signals, result: "b" },
   { handler: "branches", signals, result: 2, calls: "0,1,2,3,4,5,6,7" },

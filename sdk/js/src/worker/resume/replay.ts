@@ -197,12 +197,15 @@ export class Replay {
     try {
       await this.state.suspend(first, numbers.length ? { waits: numbers, skipped } : first);
     } finally {
-      // What the handler does in this turn is its reaction to Suspended.
+      // No timer or I/O runs between two turns that are requested together, even in a stalled process. So what
+      // the handler does between them is its reaction to Suspended.
+      const turns = this.isFake ? [] : [this.order.turn(), this.order.turn()];
+      if (turns[0]) await turns[0];
       this.suspendedAt = undefined;
       this.interrupt(this.suspended);
+      await (turns[1] ?? this.order.turn());
+      this.suspendedAt = now;
     }
-    await this.order.turn();
-    this.suspendedAt = now;
   }
 
   /** noteBusy is called when the handler goes on, which shows that a suspended attempt was not idle. */
