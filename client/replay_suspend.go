@@ -121,7 +121,7 @@ func (r *resumption) watchIdle(a *alarm) {
 	}
 }
 
-// grace returns how long the attempt has to be idle. An overtaken wait may have lost a race, and the
+// grace returns how long the attempt has to be idle. A wait may have lost a race, and the
 // handler may be working outside a step.
 func (r *resumption) grace() time.Duration {
 	grace, hold := r.pace.grace, time.Duration(math.MaxInt64)

@@ -7,7 +7,7 @@ import (
 )
 
 // A worker cannot see what a handler does outside steps, so it can suspend a job that is not idle. When
-// such a branch goes on, the worker reports busy_ms. The job then runs again, and the same waits
+// such a branch continues, the worker reports busy_ms. The job then runs again, and the same waits
 // block for longer, so that the branch gets there in time.
 
 // extendHolds reports whether a job that was suspended for these waits should run again. j is an edit.
@@ -16,7 +16,7 @@ func (m *machine) extendHolds(j *logv1.Job, waits []*checkpoint, busyMs int64) b
 	for _, w := range waits {
 		hold = min(hold, w.HoldMs)
 	}
-	// A handler that again goes on just after its waits have raised is only reacting to that.
+	// A handler that again continues just after its waits have raised is only reacting to that.
 	if busyMs <= hold/holdFactor || hold == maxHoldMs {
 		return false
 	}

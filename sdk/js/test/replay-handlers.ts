@@ -114,7 +114,7 @@ const handlers: Record<string, (args: Args, run: DurableRun) => unknown> = {
     return await setTimeout(200, "done");
   },
 
-  /** stalled goes on from a timer that is already due when its wait throws. */
+  /** stalled continues from a timer that is already due when its wait throws. */
   async stalled(_, run) {
     if (run.attempt > 1) return "done";
     await run.waitForSignal("never", day).catch(() => {

@@ -58,7 +58,7 @@ func TestRenewalsAndConcurrentWaitsAreReplayed(t *testing.T) {
 	wantStarts(t, "as recorded", whatIf(t, s.end(), unchanged), 0, 10, 20, 30, 40, 50, 500, 1000)
 }
 
-// A branch goes on after the suspension, so the job runs again although its signal never arrives.
+// A branch continues after the suspension, so the job runs again although its signal never arrives.
 func TestWithdrawnSuspensionIsReplayed(t *testing.T) {
 	s := newScene(t)
 	session := s.worker("w", "q:1")

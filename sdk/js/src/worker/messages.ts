@@ -118,7 +118,7 @@ export type FromRoom =
   /** retire: code that a finished job left behind wants the thread to exit. */
   | { t: "retire" };
 
-/** Busy says how long after its suspension a branch of an attempt went on. */
+/** Busy says how long after its suspension a branch of an attempt continued. */
 export interface Busy {
   job: string;
   fence: string;

@@ -132,7 +132,7 @@ export interface RunPort {
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
   cost?(cost: number): void;
-  /** busy reports that a branch has gone on after its suspended handler had ended. */
+  /** busy reports that a branch continued after its suspended handler had ended. */
   busy?(busyMs: number): void;
   /** watch is given the signal when it is created. */
   watch?(signal: AbortSignal): void;

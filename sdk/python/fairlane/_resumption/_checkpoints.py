@@ -119,7 +119,7 @@ class Checkpoints(ABC):
         raise NotImplementedError
 
     def report_busy(self, busy_ms: str) -> None:  # noqa: B027
-        """Report in the background that a branch has gone on after its suspended handler had ended. Only a worker does so."""
+        """Report in the background that a branch continued after its suspended handler had ended. Only a worker does so."""
 
     def warn(self, message: str) -> None:
         """Log a warning about the job, once."""
