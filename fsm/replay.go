@@ -50,7 +50,7 @@ func nextOrder(j *logv1.Job) uint64 {
 	return r.Last
 }
 
-// goOn notes in an edit that the handler went on from the outcomes up to this order.
+// goOn notes in an edit that the handler continued from the outcomes up to this order.
 func goOn(j *logv1.Job, after uint64) {
 	r := editReplay(j)
 	r.Settled = max(r.Settled, min(after, r.Last))

@@ -10,7 +10,7 @@ import (
 )
 
 // A saved error is replayed until it is forgotten, and its step then runs again. An error is settled
-// if the handler went on from it to a saved step or a wait. Forgetting such an error can change the
+// if the handler continued from it to a saved step or a wait. Forgetting such an error can change the
 // handler's path, so its record stays, without an order, for checkPath.
 
 // stepOf returns the name of the step of an error, or what a wait waits for.

@@ -68,6 +68,30 @@ func TestOnlyTheLatestClaimEndsItsSuspension(t *testing.T) {
 	w.starts("agent")
 }
 
+func TestBusyReportOfAFailedAttemptCostsOneMoreRun(t *testing.T) {
+	w := newReplayShop(t, "")
+	w.reportBusy(1, w.fences["agent"], 500)
+	w.raise()
+	w.wait("signal:a")
+	w.starts("agent")
+	w.wait("signal:b")
+	w.is(w.state(1), "scheduled")
+}
+
+func TestBusyReportDoesNotAffectACancelledJobOrItsRetry(t *testing.T) {
+	w := newReplayShop(t, "")
+	w.wait("signal:a")
+	late := w.fences["agent"]
+	w.do(cancelCommand(1))
+	w.reportBusy(1, late, 500)
+	w.is(w.state(1), "cancelled")
+	w.retry(1)
+	w.starts("agent")
+	w.wait("signal:a")
+	w.reportBusy(1, late, 500)
+	w.is(w.state(1), "scheduled")
+}
+
 func TestHoldEndsBeforeMaxRun(t *testing.T) {
 	for leftMs, want := range map[int64]string{3001: "[51000]", 3000: "[0]"} {
 		t.Run(want, func(t *testing.T) {

@@ -331,7 +331,7 @@ type SaveCheckpointsRequest struct {
 	// forget, check_path and busy_ms each need a request without checkpoints and waits.
 	Forget    *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
 	CheckPath *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
-	// busy_ms is as in Suspend, for a branch that went on after the handler had returned. The claim can
+	// busy_ms is as in Suspend, for a branch that continued after the handler had returned. The claim can
 	// have ended. Above one minute, it only produces a warning.
 	BusyMs        int64 `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields

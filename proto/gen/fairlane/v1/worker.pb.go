@@ -1268,7 +1268,7 @@ type Suspend struct {
 	Waits []uint64 `protobuf:"varint,3,rep,packed,name=waits,proto3" json:"waits,omitempty"`
 	// skipped is as in CheckPath. Set it if the attempt replayed an error.
 	Skipped []uint64 `protobuf:"varint,4,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
-	// busy_ms is set if a branch of the handler went on this long after the waits had raised, so that
+	// busy_ms is set if a branch of the handler continued this long after the waits had raised, so that
 	// the attempt was not idle. The job may then run again, with a longer hold_ms for these waits.
 	BusyMs        int64 `protobuf:"varint,5,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -3078,7 +3078,7 @@ type Replay struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// last is the latest number or order that was assigned.
 	Last uint64 `protobuf:"varint,1,opt,name=last,proto3" json:"last,omitempty"`
-	// settled is the highest order from which the handler went on to a saved step or a wait.
+	// settled is the highest order from which the handler continued to a saved step or a wait.
 	Settled uint64 `protobuf:"varint,2,opt,name=settled,proto3" json:"settled,omitempty"`
 	// records and bytes are the parts of Resume.checkpoints and Resume.bytes that have their own limit.
 	Records uint32 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"`
