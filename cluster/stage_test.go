@@ -155,15 +155,41 @@ func (s *stage) busy() bool {
 
 // rest lets the proposer go on until it has nothing to do.
 func (s *stage) rest() error {
+	reviewed := false
 	for range 1000 {
 		if !s.busy() {
-			return s.checkIdle()
+			err := s.checkIdle()
+			if err == nil || reviewed || !s.exclusionHasLapsed() {
+				return err
+			}
+			// A retry waits at most 3 s for another worker: 2 s of grace, and then until the next review.
+			reviewed = true
+			s.note("1000 ms pass until the review")
+			s.clock.wall, s.clock.mono = s.clock.wall+1_000, s.clock.mono+1_000
+			s.tick()
 		}
 		if _, err := s.round(func() {}); err != nil {
 			return err
 		}
 	}
 	return errors.New("the proposer is never done")
+}
+
+// exclusionHasLapsed reports whether a parked lane can now take a job that it was excluded from when the leader last looked.
+func (s *stage) exclusionHasLapsed() (lapsed bool) {
+	s.l.mu.Lock()
+	defer s.l.mu.Unlock()
+	s.n.View(func(m *fsm.Machine) {
+		for _, p := range s.l.byAge {
+			lane := s.l.lane(p.lane())
+			offer, _ := m.Offer(lane.ref.Session, lane.ref.Lane)
+			for _, id := range lane.offer.Excluded {
+				job, found := m.Job(id)
+				lapsed = lapsed || found && job.GetState() == logv1.State_STATE_PENDING && !slices.Contains(offer.Excluded, id)
+			}
+		}
+	})
+	return lapsed
 }
 
 // check that what is counted of parked claims is what there is.

@@ -29,7 +29,9 @@ var failedSeeds = map[string][]uint64{
 	"TestReopenRandom":              {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
 	"TestTwins":                     {892401637},            // a replaced job holds a unique key
 
-	"TestPayloadCorruptionSweep": {152948525}, // in package cluster: 400 payloads fit in memory
+	// In package cluster.
+	"TestPayloadCorruptionSweep":    {152948525}, // 400 payloads fit in memory
+	"TestNoJobWaitsForAParkedClaim": {610355252}, // a retry stops waiting for another worker between two reviews
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
