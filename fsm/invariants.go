@@ -187,9 +187,8 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r), c.resumableJob(j), c.dependentJob(r, final && !claimed)); err != nil {
 		return err
 	}
-	bytes := enqueuedBytes(r)
 	if final && !claimed {
-		c.ledger.countFinished(j, bytes, 1)
+		c.ledger.countFinished(r, 1)
 		if m.isKept(j) {
 			return nil
 		}
@@ -200,7 +199,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 		return c.ownedJob(r)
 	}
 	c.extras.set(j, m.extrasBytes(j))
-	u := c.user(j.User)
+	u, bytes := c.user(j.User), enqueuedBytes(r)
 	u.busy++
 	u.bytes += bytes
 	q.bytes += bytes

@@ -209,7 +209,8 @@ func (m *machine) settle(rec *jobRec) {
 		m.addToHistory(rec)
 	}
 	q, u := m.liveQueue(j.Queue), m.userLive[j.User]
-	m.ledger.countFinished(j, m.countUnfinished(rec, q, u, -1), 1)
+	m.countUnfinished(rec, q, u, -1)
+	m.ledger.countFinished(rec, 1)
 	m.userRests(u)
 	if j.ScheduleId != 0 {
 		m.instanceEnds(j)

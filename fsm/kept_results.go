@@ -169,7 +169,7 @@ func (m *machine) isKeptForBatch(j *logv1.Job) bool {
 }
 
 func (m *machine) keptBytes(rec *jobRec) int64 {
-	return enqueuedBytes(rec) + int64(len(rec.Job.Result)+len(rec.Job.Error)) + m.kept[rec.Job.Id] + rec.Job.Resume.GetBytes()
+	return enqueuedBytes(rec) + rec.ResultBytes() + int64(len(rec.Job.Error)) + m.kept[rec.Job.Id] + rec.Job.Resume.GetBytes()
 }
 
 // releaseKept moves a job that was kept into the history, unless it is kept for another reason too.

@@ -170,8 +170,10 @@ func (l *ledger) countCheckpoints(j *logv1.Job, grown int64) {
 	}
 }
 
-func (l *ledger) countFinished(j *logv1.Job, bytes, by int64) {
-	l.charge(j.User, j.By, &holding{heldFinished: 1, heldOtherBytes: bytes + int64(len(j.Result)+len(j.Error)) + j.Resume.GetBytes()}, by)
+func (l *ledger) countFinished(rec *jobRec, by int64) {
+	j := rec.Job
+	bytes := enqueuedBytes(rec) + rec.ResultBytes() + int64(len(j.Error)) + j.Resume.GetBytes()
+	l.charge(j.User, j.By, &holding{heldFinished: 1, heldOtherBytes: bytes}, by)
 }
 
 func (l *ledger) countShape(user, sender string, s shape, by int64) {
@@ -257,12 +259,11 @@ func (l *ledger) countRest(f *facts) {
 }
 
 // countUnfinished counts a job that was added (by 1) or has settled (by -1) in every quota.
-func (m *machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int64) (bytes int64) {
-	bytes = enqueuedBytes(rec)
+func (m *machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int64) {
+	bytes := enqueuedBytes(rec)
 	q.bytes += by * bytes
 	u.bytes += by * bytes
 	m.ledger.countUnfinished(rec.Job, bytes, by)
-	return bytes
 }
 
 // countGrowth counts a change of an unfinished job's enqueuedBytes in every quota.

@@ -265,7 +265,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 			q.history.Set(stamp{j.FinishedMs, j.Id})
 			m.owners.count(j, m.keptBytes(rec), 1)
 		}
-		m.ledger.countFinished(j, enqueuedBytes(rec), 1)
+		m.ledger.countFinished(rec, 1)
 		return nil
 	}
 	if r.user == nil || r.user.name != j.User {

@@ -120,7 +120,7 @@ func (m *machine) deleteJob(id uint64) (work int) {
 	q := m.liveQueue(j.Queue)
 	q.counts[j.State]--
 	m.bytes -= rec.Size()
-	m.ledger.countFinished(j, enqueuedBytes(rec), -1)
+	m.ledger.countFinished(rec, -1)
 	m.ledger.countOutput(j, -m.kept[id])
 	if m.isKept(j) {
 		m.countKept(rec, -1)

@@ -53,7 +53,7 @@ func (i *insight) Usage(top int) []LimitUsage {
 		i.jobs.Scan(final, false, func(_ uint64, rec *jobRec) bool {
 			j, bytes := rec.Job, enqueuedBytes(rec)
 			if i.isSettled(j) {
-				l.countFinished(j, bytes, 1)
+				l.countFinished(rec, 1)
 				return i.spend(1)
 			}
 			l.countUnfinished(j, bytes, 1)

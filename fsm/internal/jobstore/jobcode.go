@@ -61,7 +61,10 @@ const (
 
 const (
 	recordHead = 6
-	stateBits  = 4
+	// The byte after the head has the state, then the rounding, then whether the values were dropped.
+	stateBits    = 4
+	roundingBits = 2
+	droppedBit   = 1 << (stateBits + roundingBits)
 )
 
 // recordWriter appends fields to a record.
@@ -129,7 +132,11 @@ func (w *recordWriter) appendName(name string) {
 func (p *jobPage) encode(data []byte, r *Record) []byte {
 	j, start := r.Job, len(data)
 	w := recordWriter{page: p, data: append(data, make([]byte, recordHead)...)}
-	w.data = binary.AppendUvarint(w.data, uint64(j.State)|uint64(j.Rounding)<<stateBits)
+	state := uint64(j.State) | uint64(j.Rounding)<<stateBits
+	if j.ValuesDropped {
+		state |= droppedBit
+	}
+	w.data = binary.AppendUvarint(w.data, state)
 	w.appendName(j.Kind)
 	w.appendName(j.Queue)
 	w.name(hasUser, j.User)
@@ -342,7 +349,8 @@ func (p *jobPage) decode(data []byte, into *Record, finish *logv1.FinishRecord) 
 	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[2:])}
 	j := into.Job
 	state := r.next()
-	j.State, j.Rounding = logv1.State(state&(1<<stateBits-1)), logv1.Rounding(state>>stateBits)
+	j.State, j.Rounding = logv1.State(state&(1<<stateBits-1)), logv1.Rounding(state&^droppedBit>>stateBits)
+	j.ValuesDropped = state&droppedBit != 0
 	j.Kind, j.Queue = r.nextName(), r.nextName()
 	j.User = r.name(hasUser)
 	priority := uint32(r.number(hasPriority))

@@ -67,7 +67,7 @@ func appendJob(b []byte, j *logv1.Job) []byte {
 	b = wire.AppendText(b, 36, j.CancelledBy)
 	b = wire.AppendNumber(b, 37, uint64(j.Rounding))
 	b = wire.AppendNumber(b, 38, uint64(j.StartByMs))
-	return b
+	return wire.AppendFlag(b, 44, j.ValuesDropped)
 }
 
 // ReadJobRecord decodes a job record faster than protobuf does, since a snapshot may have millions. It returns
@@ -146,6 +146,8 @@ func readJob(data []byte, j *logv1.Job, names *RecentNames) bool {
 			j.Rounding = logv1.Rounding(f.number)
 		case 38<<3 | varintField:
 			j.StartByMs = int64(f.number)
+		case 44<<3 | varintField:
+			j.ValuesDropped = f.number != 0
 		default:
 			f.odd = true
 		}

@@ -305,6 +305,15 @@ func (t *Table) Drop(r *Record) {
 	p.tidy()
 }
 
+// DropValues removes the payload and the result of a final job, and returns its new record.
+func (t *Table) DropValues(old *Record) *Record {
+	rec := old.Edit()
+	rec.Payload, rec.Job.Payload, rec.Job.Result, rec.Job.ValuesDropped = 0, nil, nil, true
+	t.ReplacePayload(rec.Job.Id, nil)
+	t.Set(rec)
+	return rec
+}
+
 // own returns a page that may be changed. It copies the page if another table shares it, and makes it if
 // there is none.
 func (t *Table) own(page uint64) *jobPage {

@@ -113,6 +113,9 @@ func (r *Record) Size() int64 {
 	return JobBytes(r.Job) - int64(len(r.Job.Payload)) + int64(r.Payload) + int64(len(r.Steps)) + ErrorBytes(r.Errors.GetList())
 }
 
+// ResultBytes is the size of the job's result.
+func (r *Record) ResultBytes() int64 { return int64(len(r.Job.Result)) }
+
 // ErrorBytes is what the errors of attempts count in the bytes of the state.
 func ErrorBytes(list []*logv1.AttemptError) (n int64) {
 	for _, e := range list {
@@ -133,6 +136,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
 	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
 	to.AffinityIgnored, to.Prerequisites, to.Lineage, to.Resume = j.AffinityIgnored, j.Prerequisites, j.Lineage, j.Resume
+	to.ValuesDropped = j.ValuesDropped
 }
 
 // OwnRecord is a record and its job in one allocation.

@@ -10858,8 +10858,10 @@ type Job struct {
 	AffinityIgnored bool           `protobuf:"varint,40,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
 	Prerequisites   *Prerequisites `protobuf:"bytes,41,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
 	// Since rules 9.
-	Lineage       *Lineage `protobuf:"bytes,42,opt,name=lineage,proto3" json:"lineage,omitempty"`
-	Resume        *Resume  `protobuf:"bytes,43,opt,name=resume,proto3" json:"resume,omitempty"`
+	Lineage *Lineage `protobuf:"bytes,42,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Resume  *Resume  `protobuf:"bytes,43,opt,name=resume,proto3" json:"resume,omitempty"`
+	// values_dropped: a nearly full state removed the payload, result and output. Since rules 10.
+	ValuesDropped bool `protobuf:"varint,44,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11193,6 +11195,13 @@ func (x *Job) GetResume() *Resume {
 		return x.Resume
 	}
 	return nil
+}
+
+func (x *Job) GetValuesDropped() bool {
+	if x != nil {
+		return x.ValuesDropped
+	}
+	return false
 }
 
 type Queue struct {
@@ -12235,7 +12244,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xb0\v\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xd7\v\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -12287,7 +12296,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\x12D\n" +
 	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\x122\n" +
 	"\alineage\x18* \x01(\v2\x18.fairlane.log.v1.LineageR\alineage\x12/\n" +
-	"\x06resume\x18+ \x01(\v2\x17.fairlane.log.v1.ResumeR\x06resume\"\xc6\x01\n" +
+	"\x06resume\x18+ \x01(\v2\x17.fairlane.log.v1.ResumeR\x06resume\x12%\n" +
+	"\x0evalues_dropped\x18, \x01(\bR\rvaluesDropped\"\xc6\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
