@@ -4,7 +4,7 @@
 // # From a call to its answer
 //
 //	Propose ─┐                                                    ┌─ answers by position
-//	Claim   ─┼─> queues ─> proposer (one goroutine, on the leader) ┤
+//	Claim   ─┼─> queue ──> proposer (one goroutine, on the leader) ┤
 //	Read    ─┘     │        pack ─> stamp ─> raft ─> Apply ─> Outcome ─> wake parked claims
 //	               └ parked claims: peeked when packing; no log entry while there is nothing for them
 //
@@ -21,12 +21,12 @@
 //
 // # Where to look
 //
-// The path of a request: queue.go, pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
+// The path of a request: queue.go, turns.go, pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
 // cluster from fresh nodes: form.go. Members, and who of them votes: members.go, voters.go. What only a leader does: duties.go.
 // Connections between nodes: internal/transport. Payloads on disk: internal/payloads.
 //
 // # Locks, in order
 //
-// leadership.mu (queues and parked claims), then machine.mu (the replicated state). Apply takes machine.mu, gives it back, and then publishes
+// leadership.mu (the queue and parked claims), then machine.mu (the replicated state). Apply takes machine.mu, gives it back, and then publishes
 // events. Package events has locks of its own.
 package cluster

@@ -31,10 +31,8 @@ type leadership struct {
 
 	mu     sync.Mutex
 	closed error // why nothing is taken any longer
-	urgent queue
-	normal queue
-	lazy   queue         // output
-	room   chan struct{} // closed when urgent has room again; nil while nobody waits
+	queue  queue
+	room   chan struct{} // closed when there is room for urgent commands again; nil while nobody waits
 	want   int
 	// outputDue is the earliest time for a batch that has only output.
 	outputDue time.Time
@@ -146,12 +144,10 @@ func (l *leadership) close(reason error) {
 		close(l.room)
 		l.room = nil
 	}
-	for _, q := range []*queue{&l.urgent, &l.normal, &l.lazy} {
-		for p := range q.all() {
-			l.answer(p, answer{err: l.closed})
-		}
-		*q = queue{}
+	for p := range l.queue.all() {
+		l.answer(p, answer{err: l.closed})
 	}
+	l.queue = queue{}
 	if p := l.fires.next; p != nil {
 		l.answer(p, answer{err: l.closed})
 		l.fires.next = nil

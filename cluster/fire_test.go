@@ -76,7 +76,7 @@ func TestFireRides(t *testing.T) {
 	l.mu.Lock()
 	l.fires.next = again
 	l.mu.Unlock()
-	l.normal = queue{}
+	l.queue = queue{}
 	for _, c := range []*logv1.Command{finish(1, 1), claim(1), output(1, 1, 0, "x")} {
 		if err := l.submit(t.Context(), newPending(c)); err != nil {
 			t.Fatal(err)

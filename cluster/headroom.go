@@ -7,7 +7,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 )
 
-// No API key can fill the leader's queues or its parking. See package headroom.
+// No API key can fill the leader's queue or its parking. See package headroom.
 
 // sender returns the API key that sent a command, or "".
 func (p *pending) sender() string {
@@ -17,7 +17,7 @@ func (p *pending) sender() string {
 	return ""
 }
 
-// queueHolders counts the commands of a queue by the name of their API key. A prefix would have to
+// queueHolders counts the commands of a class by the name of their API key. A prefix would have to
 // be read from the state, which the log locks when the queue is long.
 type queueHolders struct{ commands, bytes headroom.Counts[string] }
 
@@ -26,21 +26,30 @@ func (h *queueHolders) add(p *pending, n int) {
 	h.bytes.Add(p.sender(), n*p.bytes)
 }
 
-// checkHeadroom refuses a command whose API key holds too much of the queue. Counting starts only
-// when the queue is half full, so that it costs nothing otherwise.
-func (q *queue) checkHeadroom(p *pending, maxBytes int) error {
-	if q.count < maxQueued/2 && q.bytes < maxBytes/2 {
-		return nil
+// checkRoom refuses a command whose class is full, or whose API key holds too much of it. Keys are
+// counted only once the class is half full, so that this costs nothing otherwise.
+func (q *queue) checkRoom(p *pending) error {
+	l, maxBytes := &q.loads[p.class], maxQueuedBytes
+	if p.class == outputClass {
+		maxBytes = maxLazyBytes
 	}
-	if q.holders == nil {
-		q.holders = new(queueHolders)
+	switch {
+	case p.class == urgentClass, l.count < maxQueued/2 && l.bytes < maxBytes/2:
+		return nil
+	case l.count >= maxQueued, l.bytes > maxBytes:
+		return &BusyError{RetryAfter: busyRetry}
+	}
+	if l.holders == nil {
+		l.holders = new(queueHolders)
 		for queued := range q.all() {
-			q.holders.add(queued, 1)
+			if queued.class == p.class {
+				l.holders.add(queued, 1)
+			}
 		}
 	}
 	key := p.sender()
-	if key == "" || headroom.Admits(q.holders.commands[key], 1, q.count, maxQueued) &&
-		headroom.Admits(q.holders.bytes[key], p.bytes, q.bytes, maxBytes) {
+	if key == "" || headroom.Admits(l.holders.commands[key], 1, l.count, maxQueued) &&
+		headroom.Admits(l.holders.bytes[key], p.bytes, l.bytes, maxBytes) {
 		return nil
 	}
 	return &BusyError{RetryAfter: busyRetry, Key: key, Table: "queued writes"}

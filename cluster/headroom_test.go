@@ -46,10 +46,8 @@ func TestOneKeyCannotFillTheWriteQueues(t *testing.T) {
 			if err := submit("wiki"); err != nil {
 				t.Errorf("another key: %v", err)
 			}
-			for _, q := range []*queue{&l.normal, &l.lazy} {
-				for range q.count / 4 {
-					q.pop()
-				}
+			for range taken / 4 {
+				l.queue.pop()
 			}
 			if err := submit("shop"); err != nil {
 				t.Errorf("after part of the queue has left: %v", err)

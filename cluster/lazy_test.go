@@ -119,18 +119,18 @@ func TestOutputIsBounded(t *testing.T) {
 		return nil
 	}
 	var busy *BusyError
-	if err := full(); !errors.As(err, &busy) || l.lazy.bytes > maxLazyBytes+2<<20 {
-		t.Errorf("%d bytes wait: %v", l.lazy.bytes, err)
+	if err := full(); !errors.As(err, &busy) || l.queue.loads[outputClass].bytes > maxLazyBytes+2<<20 {
+		t.Errorf("%d bytes wait: %v", l.queue.loads[outputClass].bytes, err)
 	}
 	// Others are not turned away for it.
 	if err := l.submit(t.Context(), newPending(enqueue(1))); err != nil {
 		t.Error(err)
 	}
-	p := l.lazy.first()
+	p := l.queue.first()
 	if a := l.abandon(p, context.Canceled); !errors.Is(a.err, context.Canceled) {
 		t.Errorf("a caller that left: %v", a.err)
 	}
-	waiting := slices.Collect(l.lazy.all())[1:]
+	waiting := slices.Collect(l.queue.all())[1:]
 	l.close(ErrNotLeader)
 	for _, p := range waiting {
 		if <-p.answered; !errors.Is(p.outcome.err, ErrNotLeader) {

@@ -221,7 +221,7 @@ func TestLineOfARefusedBatch(t *testing.T) {
 func TestLineWaitsForRoom(t *testing.T) {
 	l := blocked(t)
 	for range maxUrgent {
-		l.urgent.push(&pending{where: isAnswered})
+		l.queue.push(&pending{class: urgentClass, where: isAnswered})
 	}
 	x := &Line{l: l, ready: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -32,9 +32,6 @@ const (
 	// one collects more for each batch. A longer rest saves little: during a slow batch, much is collected anyway.
 	maxOutputRest = time.Millisecond
 	coalesceBytes = 64 << 10
-	// lazyWeight and lazyBytes are the part of an entry that riding output may take.
-	lazyWeight = packCommands / 2
-	lazyBytes  = packBytes / 2
 	// maxLazyBytes of output wait on the leader; then callers are told to come back later. maxQueued bounds the commands.
 	maxLazyBytes = 16 << 20
 	// busyRetry is what a caller is told when the queue is full.
@@ -57,14 +54,13 @@ type pending struct {
 	command  *logv1.Command
 	bytes    int
 	weight   int
-	urgent   bool
-	lazy     bool
+	class    class
 	addsJobs bool
 	claim    *logv1.Claim // nil for other commands
 
 	// Guarded by leadership.mu from submit on.
 	where where
-	// direct: it needs no turn in its queue.
+	// direct: it needs no turn in the queue.
 	direct bool
 	// waits: an empty answer parks the claim.
 	waits bool
@@ -89,22 +85,31 @@ func newPending(command *logv1.Command) *pending {
 	return p
 }
 
-// describe a command as the queues see it. From now on it must not be changed.
+// describe a command as the queue sees it. From now on it must not be changed.
 func (p *pending) describe(command *logv1.Command) {
 	p.command, p.bytes, p.claim = command, proto.Size(command), command.GetClaim()
-	p.weight, p.urgent, p.lazy, p.addsJobs = fsm.Queueing(command)
+	var urgent, lazy bool
+	p.weight, urgent, lazy, p.addsJobs = fsm.Queueing(command)
+	switch {
+	case urgent:
+		p.class = urgentClass
+	case lazy:
+		p.class = outputClass
+	default:
+		p.class = normalClass
+	}
 }
 
-// submit puts a command into its queue.
+// submit puts a command into the queue.
 func (l *leadership) submit(ctx context.Context, p *pending) error {
 	l.mu.Lock()
 	defer l.unlock()
 	return l.admit(ctx, p)
 }
 
-// admit a command into its queue. The caller holds mu, which is given up while there is no room for an urgent command.
+// admit a command into the queue. The caller holds mu, which is given up while there is no room for an urgent command.
 func (l *leadership) admit(ctx context.Context, p *pending) error {
-	for p.urgent && l.closed == nil && l.urgent.count >= maxUrgent {
+	for p.class == urgentClass && l.closed == nil && l.queue.loads[urgentClass].count >= maxUrgent {
 		if l.room == nil {
 			l.room = make(chan struct{})
 		}
@@ -136,17 +141,16 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 		return l.tooOld(needs)
 	case noSpace != nil:
 		return noSpace
-	case p.urgent:
-		l.urgent.push(p)
-	case p.lazy:
-		return l.submitLazy(p)
-	case l.normal.count >= maxQueued, l.normal.bytes > maxQueuedBytes:
-		return &BusyError{RetryAfter: busyRetry}
-	default:
-		if err := l.normal.checkHeadroom(p, maxQueuedBytes); err != nil {
-			return err
+	}
+	if err := l.queue.checkRoom(p); err != nil {
+		return err
+	}
+	l.queue.push(p)
+	if p.class == outputClass { // The proposer is woken for the first command, and when enough is waiting.
+		if output := l.queue.loads[outputClass]; output.count == 1 || output.bytes >= coalesceBytes {
+			poke(l.work)
 		}
-		l.normal.push(p)
+		return nil
 	}
 	poke(l.work)
 	if l.want > 0 && l.hasGathered() {
@@ -155,23 +159,10 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 	return nil
 }
 
-// submitLazy queues output. It wakes the proposer for the first command, and when enough is waiting. The caller holds mu.
-func (l *leadership) submitLazy(p *pending) error {
-	if l.lazy.bytes > maxLazyBytes || l.lazy.count >= maxQueued {
-		return &BusyError{RetryAfter: busyRetry}
-	}
-	if err := l.lazy.checkHeadroom(p, maxLazyBytes); err != nil {
-		return err
-	}
-	l.lazy.push(p)
-	if l.lazy.count == 1 || l.lazy.bytes >= coalesceBytes {
-		poke(l.work)
-	}
-	return nil
-}
-
 // queued commands that do not wait for others. The caller holds mu.
-func (l *leadership) queued() int { return l.urgent.count + l.normal.count }
+func (l *leadership) queued() int {
+	return l.queue.loads[urgentClass].count + l.queue.loads[normalClass].count
+}
 
 // wantQueued asks for a signal when so many commands are queued; false if they are already. wantNone takes it back.
 func (l *leadership) wantQueued(count int) bool {
@@ -187,7 +178,7 @@ func (l *leadership) wantQueued(count int) bool {
 
 // hasGathered reports whether the wanted number of commands is queued, or enough bytes to fill a batch. The caller holds mu.
 func (l *leadership) hasGathered() bool {
-	return l.queued() >= l.want || l.urgent.bytes+l.normal.bytes >= packBytes
+	return l.queued() >= l.want || l.queue.loads[urgentClass].bytes+l.queue.loads[normalClass].bytes >= packBytes
 }
 
 // wantNone wants no signal any more, and gives the number of commands that are queued.
@@ -213,10 +204,10 @@ func (l *leadership) hasOther() bool {
 
 // lazyWait is how much longer output waits for a batch of its own; noTick if no output is queued. The caller holds mu.
 func (l *leadership) lazyWait() time.Duration {
-	switch {
-	case l.lazy.first() == nil:
+	switch output := l.queue.loads[outputClass]; {
+	case output.count == 0:
 		return noTick
-	case l.lazy.bytes >= coalesceBytes:
+	case output.bytes >= coalesceBytes:
 		return 0
 	}
 	return time.Until(l.outputDue)
@@ -232,7 +223,7 @@ type batch struct {
 	maxBytes      int
 	riders        int  // commands at the front for which nobody gathers: output, and a fire
 	outputs       int  // those of them that are output
-	hasTurn       bool // a command that waited for its turn has joined, other than a rider
+	hasTurn       bool // a command that waited for its turn has joined
 	// coordinated: one new job of these coordinators can be claimed in this batch.
 	coordinated map[string]bool
 }
@@ -244,7 +235,7 @@ func (b *batch) takes(p *pending) bool {
 
 // newBatch returns an empty batch with its size limit. The caller holds mu.
 func (l *leadership) newBatch() *batch {
-	if slices.ContainsFunc(l.normal.direct, func(p *pending) bool { return p.addsJobs }) {
+	if slices.ContainsFunc(l.queue.direct, func(p *pending) bool { return p.addsJobs }) {
 		l.smallJobs = time.Now()
 	}
 	if time.Since(l.smallJobs) > bulkAfter {
@@ -266,13 +257,27 @@ func (l *leadership) pack() *batch {
 	l.mu.Lock()
 	defer l.unlock()
 	b := l.newBatch()
-	l.takeLazy(b, l.hasOther() || !time.Now().Before(l.nextTick))
+	goes := l.hasOther() || l.lazyWait() <= 0 || !time.Now().Before(l.nextTick)
 	l.node.View(func(m *fsm.Machine) {
 		l.look(m)
 		l.takeFire(b)
-		l.takeUrgent(b)
-		claims := b.putAhead(append(l.takeWoken(b), l.wakeContenders(m, b)...))
-		claims = append(claims, l.takeNormal(m, b)...)
+		claims := l.takeWoken(b)
+		var taken [classes][]*pending
+		if goes || len(claims) > 0 {
+			taken = l.takeQueued(m, b)
+		}
+		// Output precedes the finishes, because what was sent before a finish belongs to the attempt.
+		b.pending = slices.Concat(taken[outputClass], b.pending, taken[urgentClass])
+		b.outputs = len(taken[outputClass])
+		b.riders += b.outputs
+		claims = b.putAhead(append(claims, l.wakeContenders(m, b)...))
+		for _, p := range taken[normalClass] {
+			if p.claim != nil {
+				claims = append(claims, p)
+			} else {
+				b.pending = append(b.pending, p)
+			}
+		}
 		for _, p := range b.pending {
 			claims = append(claims, l.wakeFor(m, b, p.command.GetEnqueue().GetJobs())...)
 		}
@@ -290,50 +295,19 @@ func (l *leadership) pack() *batch {
 	return b
 }
 
-// takeLazy adds output when it is due, or when something else goes out anyway. It stands before the finishes: what was given before one
-// belongs to the run. What would crowd out the rest waits until it is due; then it goes, if need be alone.
-func (l *leadership) takeLazy(b *batch, ride bool) {
-	due, hasTurn := l.lazyWait() <= 0, false
-	if !due && !ride {
-		return
-	}
-	for p := l.lazy.first(); p != nil; p = l.lazy.first() {
-		fits := b.weight+p.weight <= lazyWeight && b.bytes+p.bytes <= lazyBytes
-		if !fits && (hasTurn || !due) {
-			return
-		}
-		hasTurn = hasTurn || !p.direct
-		b.add(p)
-		b.riders++
-		b.outputs++
-		l.lazy.pop()
-	}
-}
-
-func (l *leadership) takeUrgent(b *batch) {
-	for p := l.urgent.first(); p != nil && b.takes(p); p = l.urgent.first() {
-		b.hasTurn = b.hasTurn || !p.direct
-		b.add(p)
-		l.urgent.pop()
-	}
-	if l.room != nil && l.urgent.count < maxUrgent {
-		close(l.room)
-		l.room = nil
-	}
-}
-
-// takeNormal adds commands and returns claims, which go behind them. A claim for which nothing is there is parked.
-func (l *leadership) takeNormal(m *fsm.Machine, b *batch) (claims []*pending) {
+// takeQueued counts commands into the batch until it is full, and returns them by class. It parks the
+// claims that would find no job.
+func (l *leadership) takeQueued(m *fsm.Machine, b *batch) (taken [classes][]*pending) {
 	refusal := l.node.refusal.Load()
-	for p := l.normal.first(); p != nil; p = l.normal.first() {
-		if refusal != nil && refuses(m, p) {
-			l.normal.pop()
+	for p := l.queue.first(); p != nil; p = l.queue.first() {
+		if refusal != nil && p.class == normalClass && refuses(m, p) {
+			l.queue.pop()
 			l.node.refused.Add(1)
 			l.answer(p, answer{err: refusal})
 			continue
 		}
 		if p.claim != nil && p.waits && mayPark(m, p) {
-			l.normal.pop()
+			l.queue.pop()
 			l.park(m, p)
 			continue
 		}
@@ -341,15 +315,15 @@ func (l *leadership) takeNormal(m *fsm.Machine, b *batch) (claims []*pending) {
 			break
 		}
 		b.hasTurn = b.hasTurn || !p.direct
-		l.normal.pop()
-		if p.claim != nil {
-			l.fly(b, p)
-			claims = append(claims, p)
-			continue
-		}
-		b.add(p)
+		l.queue.pop()
+		l.fly(b, p)
+		taken[p.class] = append(taken[p.class], p)
 	}
-	return claims
+	if l.room != nil && l.queue.loads[urgentClass].count < maxUrgent {
+		close(l.room)
+		l.room = nil
+	}
+	return taken
 }
 
 // mayPark: the claim would find nothing, it is not the repeat of one that was answered, and its sender may make it. Stored answers and refusals come from
@@ -364,7 +338,7 @@ func hasAnswer(m *fsm.Machine, p *pending) bool {
 	return r != nil && m.Answered(fsm.SessionID(r.GetSession()), r.GetNumber())
 }
 
-// fly counts a claim into the batch; the caller puts it behind the other commands.
+// fly counts a command into the batch. The caller gives it its position.
 func (l *leadership) fly(b *batch, p *pending) {
 	p.where = inFlight
 	b.weight += p.weight

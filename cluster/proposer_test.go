@@ -90,7 +90,7 @@ func TestPackBoundsAndOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l.normal.first().waits = false
+	l.queue.first().waits = false
 	var got []string
 	for range 4 {
 		b := l.pack()
@@ -174,8 +174,8 @@ func TestGatherGivesUp(t *testing.T) {
 	for l.gathers%vainProbe != vainProbe-1 {
 		l.gather(2, time.Hour) // returns at once
 	}
-	l.normal.push(&pending{})
-	l.normal.push(&pending{})
+	l.queue.push(&pending{})
+	l.queue.push(&pending{})
 	l.gather(2, time.Hour) // looks, and finds both
 	if l.vain != 0 {
 		t.Errorf("after callers came back, %d waits still count as vain", l.vain)

@@ -2,59 +2,80 @@ package cluster
 
 import (
 	"cmp"
-	"container/heap"
 	"iter"
-
-	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 )
 
 const (
 	// weightBytes is the cost of one simple command, so that many small jobs count like a large one.
 	weightBytes = 256
-	// A command that costs at most maxDirectCommand needs no turn while all such commands cost at most maxDirect.
+	// A command that costs at most maxDirectCommand needs no turn while all such commands of its class
+	// cost at most maxDirect.
 	maxDirectCommand, maxDirect = 8 << 10, 64 << 10
 )
 
-// queue holds commands until they are proposed. It shares the log between callers by bytes, and keeps
-// each caller's order.
+// class decides a command's admission limits and its position in a batch, but not its turn.
+type class uint8
+
+const (
+	normalClass class = iota
+	urgentClass       // heartbeats, finishes, releases and cancels
+	outputClass
+	classes = iota
+)
+
+// queue holds commands until they are proposed. It shares the log between callers by bytes, whatever
+// the class of their commands, and keeps each caller's order.
 //
-// Small commands of callers without a backlog are direct: all of them join the next batch, in order of
-// arrival. The others wait for their caller's turn, by weighted fair queueing. Every API key has the same
-// weight, which its callers divide.
+// Small commands of callers without a backlog are direct: all of them join the next batch, in order
+// of arrival. The others wait for their turn. API keys take turns, and so do the callers of a key.
 type queue struct {
-	count, bytes int
-	holders      *queueHolders // nil unless the queue has been crowded since it was last empty
-
-	direct     []*pending
-	directCost int
-
-	backlogs map[caller]*backlog
-	callers  headroom.Counts[string] // backlogs by API key
-	turns    turns
-	// served is the cost that a key would have been served by now if it had always been waiting.
-	served int64
+	loads  [classes]load
+	direct []*pending
+	keys   turns[string, *keyBacklog]
 }
 
-// caller is the unit within which commands keep their order: a session, or else the jobs of one user in
-// one queue.
+// load is what the queue holds of one class, abandoned commands included.
+type load struct {
+	count, bytes int
+	directCost   int
+	holders      *queueHolders // nil unless the class has been crowded since it was last empty
+}
+
+// caller is the unit within which commands keep their order: those of one class from a session, or
+// else the jobs of one user in one queue.
 type caller struct {
-	key         string
 	session     uint64
 	queue, user string
+	class       class
+	// large separates large results, so that they delay no heartbeat or small finish of their session.
+	large bool
 }
 
-// backlog is the commands of one caller, never none.
-type backlog struct {
-	caller   caller
-	commands []*pending
-	due      int64 // the value of queue.served at which the first command has its turn
+// keyBacklog is the commands of one API key that wait for their turn.
+type keyBacklog struct {
+	callers turns[caller, *callerBacklog]
+}
+
+func (b *keyBacklog) head() *pending { return b.callers.head() }
+func (b *keyBacklog) pop() bool      { return b.callers.pop() }
+
+// callerBacklog is the commands of one caller that wait for their turn.
+type callerBacklog struct{ commands []*pending }
+
+func (b *callerBacklog) head() *pending { return b.commands[0] }
+
+func (b *callerBacklog) pop() bool {
+	b.commands[0] = nil
+	b.commands = b.commands[1:]
+	return len(b.commands) > 0
 }
 
 func (p *pending) caller() caller {
 	c := p.command
-	who := caller{key: c.GetBy(), session: cmp.Or(c.GetRepeat().GetSession(), c.GetClaim().GetSession(), c.GetFinish().GetSession(),
+	who := caller{class: p.class, large: p.class == urgentClass && p.cost() > maxDirectCommand}
+	who.session = cmp.Or(c.GetRepeat().GetSession(), c.GetClaim().GetSession(), c.GetFinish().GetSession(),
 		c.GetHeartbeat().GetSession(), c.GetRelease().GetSession(), c.GetOutput().GetSession(),
-		c.GetSaveCheckpoints().GetSession(), c.GetEnqueueChildren().GetSession())}
+		c.GetSaveCheckpoints().GetSession(), c.GetEnqueueChildren().GetSession())
 	if jobs := c.GetEnqueue().GetJobs(); who.session == 0 && len(jobs) > 0 {
 		who.queue, who.user = jobs[0].GetQueue(), jobs[0].GetUser()
 	}
@@ -64,79 +85,67 @@ func (p *pending) caller() caller {
 func (p *pending) cost() int { return max(p.bytes, p.weight*weightBytes) }
 
 func (q *queue) push(p *pending) {
+	key := q.keys.find(p.command.GetBy())
+	var own *callerBacklog
+	if key != nil {
+		own = key.callers.find(p.caller())
+	}
+	p.direct = own == nil && p.cost() <= maxDirectCommand && q.loads[p.class].directCost+p.cost() <= maxDirect
 	q.account(p, 1)
-	small := p.cost() <= maxDirectCommand && q.directCost+p.cost() <= maxDirect
-	if p.direct = small && (len(q.turns) == 0 || q.backlogs[p.caller()] == nil); p.direct {
-		q.direct, q.directCost = append(q.direct, p), q.directCost+p.cost()
-		return
+	switch {
+	case p.direct:
+		q.direct = append(q.direct, p)
+	case own != nil:
+		own.commands = append(own.commands, p)
+	default:
+		if key == nil {
+			key = new(keyBacklog)
+		}
+		key.callers.set(p.caller(), &callerBacklog{commands: []*pending{p}})
+		q.keys.set(p.command.GetBy(), key)
 	}
-	who := p.caller()
-	if b := q.backlogs[who]; b != nil {
-		b.commands = append(b.commands, p)
-		return
-	}
-	if q.backlogs == nil {
-		q.backlogs = make(map[caller]*backlog)
-	}
-	b := &backlog{caller: who, commands: []*pending{p}, due: q.served}
-	q.backlogs[who] = b
-	q.callers.Add(who.key, 1)
-	q.awaitTurn(b)
-	heap.Push(&q.turns, b)
-}
-
-// awaitTurn charges a backlog for its first command.
-func (q *queue) awaitTurn(b *backlog) {
-	b.due += int64(b.commands[0].cost()) * int64(q.callers[b.caller.key])
 }
 
 // first returns the command whose turn it is, or nil. It drops those that were abandoned.
 func (q *queue) first() *pending {
-	for ; q.count > 0; q.pop() {
-		if p := q.head(); p.where != isAnswered {
-			return p
-		}
+	p := q.head()
+	for ; p != nil && p.where == isAnswered; p = q.head() {
+		q.pop()
 	}
-	return nil
+	return p
 }
 
 func (q *queue) head() *pending {
 	if len(q.direct) > 0 {
 		return q.direct[0]
 	}
-	return q.turns[0].commands[0]
+	return q.keys.head()
 }
 
 // pop removes the command that first has returned.
 func (q *queue) pop() {
 	p := q.head()
-	if q.account(p, -1); q.count == 0 {
-		*q = queue{}
+	q.account(p, -1)
+	if !p.direct {
+		q.keys.pop()
 		return
 	}
-	if p.direct {
-		q.direct[0] = nil
-		q.direct, q.directCost = q.direct[1:], q.directCost-p.cost()
-		return
-	}
-	b := q.turns[0]
-	q.served = min(q.served+int64(p.cost()/len(q.callers))+1, b.due)
-	b.commands[0] = nil
-	if b.commands = b.commands[1:]; len(b.commands) > 0 {
-		q.awaitTurn(b)
-		heap.Fix(&q.turns, 0)
-		return
-	}
-	heap.Pop(&q.turns)
-	delete(q.backlogs, b.caller)
-	q.callers.Add(b.caller.key, -1)
+	q.direct[0] = nil
+	q.direct = q.direct[1:]
 }
 
 func (q *queue) account(p *pending, n int) {
-	q.count += n
-	q.bytes += n * p.bytes
-	if q.holders != nil {
-		q.holders.add(p, n)
+	l := &q.loads[p.class]
+	l.count += n
+	l.bytes += n * p.bytes
+	if p.direct {
+		l.directCost += n * p.cost()
+	}
+	if l.count == 0 {
+		l.holders = nil
+	}
+	if l.holders != nil {
+		l.holders.add(p, n)
 	}
 }
 
@@ -144,8 +153,10 @@ func (q *queue) account(p *pending, n int) {
 func (q *queue) all() iter.Seq[*pending] {
 	return func(visit func(*pending) bool) {
 		lists := [][]*pending{q.direct}
-		for _, b := range q.turns {
-			lists = append(lists, b.commands)
+		for _, key := range q.keys.order {
+			for _, own := range key.backlog.callers.order {
+				lists = append(lists, own.backlog.commands)
+			}
 		}
 		for _, list := range lists {
 			for _, p := range list {
@@ -155,19 +166,4 @@ func (q *queue) all() iter.Seq[*pending] {
 			}
 		}
 	}
-}
-
-// turns is a heap of backlogs, the earliest due first.
-type turns []*backlog
-
-func (t turns) Len() int           { return len(t) }
-func (t turns) Less(i, j int) bool { return t[i].due < t[j].due }
-func (t turns) Swap(i, j int)      { t[i], t[j] = t[j], t[i] }
-func (t *turns) Push(b any)        { *t = append(*t, b.(*backlog)) }
-
-func (t *turns) Pop() any {
-	last := len(*t) - 1
-	b := (*t)[last]
-	(*t)[last], *t = nil, (*t)[:last]
-	return b
 }

@@ -119,6 +119,95 @@ func TestKeysShareByBytes(t *testing.T) {
 	}
 }
 
+// largeCommands make a large command of each class, for an API key and a session.
+var largeCommands = map[string]func(key string, session uint64, size int) *logv1.Command{
+	"prompts": func(key string, session uint64, size int) *logv1.Command { return upload(key, session, "u", size) },
+	"results": func(key string, session uint64, size int) *logv1.Command {
+		c := finish(session, 1)
+		c.GetFinish().Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: zeroPayload[:size]}}
+		return sentBy(key, c)
+	},
+	"output": func(key string, session uint64, size int) *logv1.Command {
+		c := output(session, 1, 0, "")
+		c.GetOutput().GetParts()[0].Data = zeroPayload[:size]
+		return sentBy(key, c)
+	},
+	"checkpoints": func(key string, session uint64, size int) *logv1.Command {
+		save := &logv1.SaveCheckpoints{Session: session, Checkpoints: []*logv1.NewCheckpoint{{Value: zeroPayload[:size]}}}
+		return sentBy(key, &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: save}})
+	},
+}
+
+// TestKeysShareAcrossClasses: two busy keys get the same bytes of the log, whatever each of them sends.
+func TestKeysShareAcrossClasses(t *testing.T) {
+	l := blocked(t)
+	for floodName, flood := range largeCommands {
+		for otherName, other := range largeCommands {
+			for _, size := range []int{7 << 10, 256 << 10} {
+				l.queue = queue{}
+				for range 40 {
+					submitted(t, l, flood("images", 7, size))
+					submitted(t, l, other("chat", 8, 16<<10))
+				}
+				got := make(map[string]int)
+				for range 100 {
+					for _, p := range l.pack().pending {
+						got[p.command.GetBy()] += p.bytes
+						submitted(t, l, p.command)
+					}
+				}
+				if share := float64(got["chat"]) / float64(got["chat"]+got["images"]); share < 0.45 || share > 0.55 {
+					t.Errorf("%s got %.2f of the bytes beside %s of %d bytes, want half", otherName, share, floodName, size)
+				}
+			}
+		}
+	}
+}
+
+// TestHeartbeatsPassUploads: heartbeats and small finishes wait for no large command, not even for one
+// of their own session, and not when they are too many to be direct.
+func TestHeartbeatsPassUploads(t *testing.T) {
+	l := blocked(t)
+	for name, large := range largeCommands {
+		l.queue = queue{}
+		for range 20 {
+			submitted(t, l, large("a", 7, 256<<10))
+			submitted(t, l, large("b", 8, 256<<10))
+		}
+		var small []*pending
+		for range maxDirect / weightBytes {
+			beat := &logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: 7}}}
+			small = append(small, submitted(t, l, sentBy("a", beat)), submitted(t, l, sentBy("a", finish(7, 1))))
+		}
+		l.pack()
+		if i := slices.IndexFunc(small, func(p *pending) bool { return p.where != inFlight }); i >= 0 {
+			t.Errorf("beside %s, small command %d is not in the next batch", name, i)
+		}
+	}
+}
+
+// TestBurstOfCallersPostponesNothing: a command's turn does not depend on how many callers its key had
+// when it arrived.
+func TestBurstOfCallersPostponesNothing(t *testing.T) {
+	var q queue
+	q.push(newPending(upload("b", 1, "u", 256<<10)))
+	q.push(newPending(upload("b", 1, "u", 256<<10)))
+	for session := range uint64(2000) {
+		q.push(newPending(sentBy("a", finish(session+1, 1))))
+	}
+	prompt := newPending(upload("a", 1, "u", 50<<10))
+	q.push(prompt)
+	for passed := 0; q.first() != prompt; {
+		p := q.first()
+		if q.pop(); p.command.GetBy() == "b" {
+			if q.push(p); passed == 2 {
+				t.Fatal("half a MiB of commands waits for more than two uploads of 256 KiB")
+			}
+			passed++
+		}
+	}
+}
+
 // TestPromptPassesUploads: a command waits in proportion to its own size, not for a round of all callers.
 func TestPromptPassesUploads(t *testing.T) {
 	var q queue
@@ -155,7 +244,7 @@ func TestQueueKeepsEachCallersOrder(t *testing.T) {
 		}
 		return c.GetBy() + c.GetEnqueue().GetJobs()[0].GetUser()
 	}
-	for step := 0; step < 20_000 || q.count > 0; step++ {
+	for step := 0; step < 20_000 || q.head() != nil; step++ {
 		if step < 20_000 && rng.IntN(10) < 3+step/500%2*4 {
 			p := newPending(upload(fmt.Sprint("k", rng.IntN(3)), rng.Uint64N(3), fmt.Sprint("u", rng.IntN(2)), rng.IntN(1<<20)>>rng.IntN(16)))
 			if q.push(p); rng.IntN(10) == 0 {
