@@ -24,6 +24,7 @@
 // The path of a request: queue.go, turns.go, pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
 // cluster from fresh nodes: form.go. Members, and who of them votes: members.go, voters.go. What only a leader does: duties.go.
 // Connections between nodes: internal/transport. Payloads on disk: internal/payloads.
+// When the log is replaced by a snapshot: compaction.go.
 //
 // # Locks, in order
 //

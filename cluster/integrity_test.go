@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -189,6 +190,22 @@ func TestDamagedSnapshotThatTheLogReplaces(t *testing.T) {
 	}
 	if jobs, err := w.jobsAtStart(dir); err != nil || jobs != 31 {
 		t.Errorf("after the repair: %d jobs of 31, %v", jobs, err)
+	}
+}
+
+// TestSnapshotChecksumAtStart: a state that loads, but is not the one that meta.json describes, is corrupt.
+func TestSnapshotChecksumAtStart(t *testing.T) {
+	w, dir := snapshotted(t, raftstore.WAL, 100)
+	path := filepath.Join(lastSnapshot(t, dir), "meta.json")
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, regexp.MustCompile(`"CRC":".*"`).ReplaceAll(text, []byte(`"CRC":"AAAAAAAAAAA="`)), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.jobsAtStart(dir); !errors.As(err, new(*raftstore.DamageError)) || !strings.Contains(err.Error(), "state.bin") {
+		t.Fatal(err)
 	}
 }
 

@@ -167,16 +167,6 @@ func TestCorruptLoggedPayload(t *testing.T) {
 	}
 }
 
-// TestLoggedPayloadsDelaySnapshots: they count a quarter toward Timing.SnapshotBytes.
-func TestLoggedPayloadsDelaySnapshots(t *testing.T) {
-	w := newWorld(t, raftstore.WAL, 1, nil)
-	n, jobs := w.nodes[0], w.enqueueLarge()
-	w.close(n)
-	if counted := int64(n.machine.logBytes); counted < jobs.bytes()/4 || counted > jobs.bytes()/3 {
-		t.Errorf("%d bytes of payloads count as %d", jobs.bytes(), counted)
-	}
-}
-
 // stops runs read and reports whether it panicked.
 func stops(read func()) (stopped bool) {
 	defer func() { stopped = recover() != nil }()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"runtime"
 	"time"
 
@@ -49,7 +50,7 @@ func (n *Node) manageSpace() {
 	n.machine.payloads.Attach(n.space.HasRoom, n.stores.Locate)
 }
 
-// watchSpace checks the disk and takes early snapshots until the node stops.
+// watchSpace trims the log, checks the disk and takes early snapshots until the node stops.
 func (n *Node) watchSpace() {
 	var (
 		snapshot  chan error // the outcome of the running snapshot; nil if none runs
@@ -62,8 +63,9 @@ func (n *Node) watchSpace() {
 	for {
 		state := space.State{Applied: n.machine.applied(), SnapshotIndex: n.snapshotIndex}
 		n.View(func(m *fsm.Machine) { state.Bytes = m.SnapshotBytes() })
+		compacted := n.space.Compact(n.expiredIndex(), n.snapshotIndex)
 		verdict, err := n.space.Check(state)
-		if err != nil && warnings.IsNew("space") {
+		if err := errors.Join(compacted, err); err != nil && warnings.IsNew("space") {
 			n.log.Warn("could not free disk space", "error", err)
 		}
 		n.machine.payloads.Allow(verdict.Ample)

@@ -18,7 +18,7 @@
 //
 // Open verifies first (integrity.go, walscan.go) and repairs afterwards (walrepair.go), so a refused
 // start leaves the evidence in place. Verify and OpenOffline run the same checks without the repair.
-// A write that it discards is recorded (discarded.go).
+// A write that it discards is recorded (discarded.go). start.go keeps Raft from repeating its reads.
 // The files keep the libraries' formats, and checksums are stored where older versions don't look.
 //
 // # Known issues of raft-wal v0.4.2 and bbolt

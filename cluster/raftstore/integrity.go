@@ -137,6 +137,9 @@ func (s *Stores) Explain(err, unrestored error) error {
 	case errors.As(unrestored, new(*fault.RestartError)):
 		return unrestored
 	case unrestored != nil:
+		if corrupt := newest.verify(io.Discard); corrupt != nil {
+			return withRepair(corrupt, newest, s.Log)
+		}
 		return &fault.DataError{Err: fmt.Errorf("cluster: the snapshot %s is intact, but this version of fairlane cannot read it: %w. Start the version that wrote it, or a newer one",
 			newest.path, unrestored)}
 	}

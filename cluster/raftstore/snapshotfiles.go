@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash"
 	"hash/crc64"
 	"io"
 	"io/fs"
@@ -125,12 +126,29 @@ func (s *diskSnapshot) verify(watcher io.Writer) error {
 
 // verifyFrom is verify with the state read from a reader.
 func (s *diskSnapshot) verifyFrom(state io.Reader) error {
-	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	_, err := io.CopyBuffer(sum, state, make([]byte, min(s.Size+1, scrubStepBytes)))
-	if err == nil && !bytes.Equal(sum.Sum(nil), s.CRC) {
+	// The struct hides the ReadFrom of io.Discard, which reads in small steps.
+	_, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, s.verifying(state), make([]byte, min(s.Size+1, scrubStepBytes)))
+	return damageOf(filepath.Join(s.path, snapshotStateFile), err)
+}
+
+// verifying returns a reader of the state that ends with an error instead of io.EOF if it is corrupt.
+func (s *diskSnapshot) verifying(state io.Reader) io.Reader {
+	return &verifyingReader{state, crc64.New(crc64.MakeTable(crc64.ECMA)), s.CRC}
+}
+
+type verifyingReader struct {
+	state io.Reader
+	sum   hash.Hash
+	want  []byte
+}
+
+func (r *verifyingReader) Read(data []byte) (int, error) {
+	n, err := r.state.Read(data)
+	r.sum.Write(data[:n])
+	if errors.Is(err, io.EOF) && !bytes.Equal(r.sum.Sum(nil), r.want) {
 		err = fmt.Errorf("it doesn't match its checksum in %s", snapshotMetaFile)
 	}
-	return damageOf(filepath.Join(s.path, snapshotStateFile), err)
+	return n, err
 }
 
 // sync makes the names of a snapshot durable. Its contents were synced before it got its name.

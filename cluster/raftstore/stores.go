@@ -49,6 +49,7 @@ type Stores struct {
 	logPath   string
 	log       diskLog // below all layers; nil in simulations
 	damage    *damage
+	scanned   entryTypes // zero with raft-boltdb, whose entries are verified as Raft reads them
 	stable    *stableStore
 	bolt      *raftboltdb.BoltStore // nil unless it has the log
 	closers   []io.Closer
@@ -142,7 +143,9 @@ func (s *Stores) openLog(c Config) (diskLog, error) {
 		return nil, fmt.Errorf("cluster: write %s: %w", filepath.Join(c.Dir, stableFile), err)
 	}
 	if c.LogStore != Bolt {
-		log, err := openWAL(c, in.log.(*scannedWAL), s.Disk)
+		scanned := in.log.(*scannedWAL)
+		s.scanned = scanned.entryTypes(in.last)
+		log, err := openWAL(c, scanned, s.Disk)
 		if err != nil {
 			return nil, err
 		}

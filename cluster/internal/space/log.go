@@ -150,3 +150,28 @@ func (m *Manager) trimLog(snapshot uint64) error {
 	}
 	return m.files.Log.DeleteRange(first, index)
 }
+
+// Compact deletes the log up to an index, as far as the newest snapshot covers it. It also deletes
+// the older snapshot once the log no longer continues it, because it then can't replace the newest.
+func (m *Manager) Compact(expired uint64, snapshotIndex func() uint64) error {
+	first, err := m.files.Log.FirstIndex()
+	if err != nil || first == 0 {
+		return err
+	}
+	if expired >= first {
+		if index := min(expired, snapshotIndex()); index >= first && m.obtain(metadataBytes) {
+			if err := m.files.Log.DeleteRange(first, index); err != nil {
+				return err
+			}
+			first = index + 1
+		}
+	}
+	if first == m.first {
+		return nil
+	}
+	if complete, _ := m.listSnapshots(); len(complete) > 1 && first > indexOf(complete[1])+1 {
+		return m.deleteOldSnapshots()
+	}
+	m.first = first
+	return nil
+}

@@ -47,6 +47,12 @@ func (m *Manager) listSnapshots() (complete, temporary []string) {
 	return complete, temporary
 }
 
+// indexOf returns the index of a snapshot that listSnapshots has returned.
+func indexOf(dir string) (index uint64) {
+	_, _ = fmt.Sscanf(filepath.Base(dir), "%d-%d", new(uint64), &index) // It has parsed this name.
+	return index
+}
+
 // snapshotSizes returns the bytes of the newest complete snapshot, and of all others together.
 func (m *Manager) snapshotSizes() (newest, others int64) {
 	complete, temporary := m.listSnapshots()

@@ -42,7 +42,7 @@ type Files struct {
 }
 
 // Manager shares a disk among the log, the snapshots and the payload files. Only one goroutine may
-// call Check and Calibrate. The other methods may be called concurrently.
+// call Check, Compact and Calibrate. The other methods may be called concurrently.
 type Manager struct {
 	files Files
 	// snapshotBytes is the expected size of the next snapshot.
@@ -50,6 +50,8 @@ type Manager struct {
 	// excess is how much larger than its estimate the last early snapshot was.
 	excess int64
 	short  bool
+	// first is the first index of the log when Compact last looked at the snapshots.
+	first uint64
 	// closing keeps the deletion of old snapshots apart from raft's own, which runs as a sink closes.
 	closing sync.RWMutex
 }

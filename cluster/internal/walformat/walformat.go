@@ -64,6 +64,8 @@ func (e Entry) DataOffset(log *raft.Log) int64 {
 type Contents struct {
 	// Entries[i] has the log index BaseIndex + i.
 	Entries []Entry
+	// NonCommands has the indexes of the scanned entries of other types. Append doesn't extend it.
+	NonCommands []uint64
 	// The last valid batch is the bytes [LastBatch, End).
 	LastBatch, End int
 	// IndexStart is the offset of the index in a sealed segment, or 0 if no valid batch seals it.
@@ -78,11 +80,11 @@ func Scan(file io.ReaderAt, size int, baseIndex uint64) (c Contents, rest []byte
 
 // ScanThrough is Scan that stops reading, without rest, once it has verified the entry at an index.
 func ScanThrough(file io.ReaderAt, size int, baseIndex, index uint64) (c Contents, rest []byte, err error) {
-	var buffer []byte
+	var buffer []byte // between two rounds, what was read from c.End on
 	for window := windowBytes; baseIndex+uint64(len(c.Entries)) <= index; {
-		start, length := c.End, min(window, size-c.End)
-		buffer = slices.Grow(buffer[:0], length)[:length]
-		if _, err := file.ReadAt(buffer, int64(start)); err != nil {
+		start, length, kept := c.End, min(window, size-c.End), len(buffer)
+		buffer = slices.Grow(buffer, length-kept)[:length]
+		if _, err := file.ReadAt(buffer[kept:], int64(start+kept)); err != nil {
 			return c, nil, err
 		}
 		for c.IndexStart == 0 && c.scanBatch(buffer[c.End-start:], baseIndex) {
@@ -91,7 +93,9 @@ func ScanThrough(file io.ReaderAt, size int, baseIndex, index uint64) (c Content
 			return c, buffer[c.End-start:], nil
 		}
 		if c.End == start {
-			window *= 2
+			window, buffer = 2*window, buffer[:0] // The scrub recognizes a stuck scan by the repeated offset.
+		} else {
+			buffer = buffer[:copy(buffer, buffer[c.End-start:])]
 		}
 	}
 	return c, nil, nil
@@ -102,13 +106,16 @@ func (c Contents) firstFrame() int { return max(HeaderBytes-c.End, 0) }
 
 // scanBatch adds the next batch if it is valid. data starts at c.End.
 func (c *Contents) scanBatch(data []byte, baseIndex uint64) bool {
-	entries, indexStart := c.Entries, uint64(0)
+	entries, others, indexStart := c.Entries, c.NonCommands, uint64(0)
 	for at := c.firstFrame(); ; {
 		kind, body, next := frameAt(data, at)
 		switch kind {
 		case segment.FrameEntry:
 			if index, _ := binary.Uvarint(body); index != baseIndex+uint64(len(entries)) || indexStart != 0 || next > len(data) {
 				return false
+			}
+			if !isCommand(body) {
+				others = append(others, baseIndex+uint64(len(entries)))
 			}
 			entries = append(entries, entryOf(c.End+at, body))
 		case segment.FrameIndex:
@@ -120,7 +127,7 @@ func (c *Contents) scanBatch(data []byte, baseIndex uint64) bool {
 			if at == 0 || crc32.Checksum(data[:at], castagnoli) != binary.LittleEndian.Uint32(data[at+4:]) {
 				return false
 			}
-			*c = Contents{Entries: entries, LastBatch: c.End, End: c.End + next, IndexStart: indexStart}
+			*c = Contents{Entries: entries, NonCommands: others, LastBatch: c.End, End: c.End + next, IndexStart: indexStart}
 			return true
 		default:
 			return false
@@ -182,6 +189,19 @@ func entryIndex(body []byte, frameLength uint32) (index uint64, ok bool) {
 	}
 	trailer := rest - fields[3]
 	return fields[0], trailer >= minEntryTrailer && trailer <= maxEntryTrailer
+}
+
+// isCommand reports whether an encoded entry has the type raft.LogCommand.
+func isCommand(body []byte) bool {
+	var field uint64
+	for range 3 { // index, term, type
+		var n int
+		if field, n = binary.Uvarint(body); n <= 0 {
+			return false
+		}
+		body = body[n:]
+	}
+	return field == uint64(raft.LogCommand)
 }
 
 // frameAt returns the frame at an offset and the offset of the next one. Its kind is FrameInvalid if
