@@ -61,7 +61,8 @@ func (i *Insight) Looks() int { return i.impl.(*insight).Looks() }
 //go:noinline
 func (i *Insight) Job(id JobID) (*logv1.Job, bool) { return i.impl.(*insight).Job(id) }
 
-// JobWithoutPayload is Job without reading a payload file. It returns nil if there is no such job.
+// JobWithoutPayload is Job without reading from disk, so the job may lack its payload and result.
+// It returns nil if there is no such job.
 //
 //go:noinline
 func (i *Insight) JobWithoutPayload(id JobID) *logv1.Job {
@@ -69,7 +70,7 @@ func (i *Insight) JobWithoutPayload(id JobID) *logv1.Job {
 }
 
 // Current returns the job that a retry, cancel or seal of this ID applies to. It may lack its
-// payload.
+// payload and result.
 //
 //go:noinline
 func (i *Insight) Current(id JobID) (*logv1.Job, bool) { return i.impl.(*insight).Current(id) }
@@ -117,7 +118,7 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) { return i.impl.(*insight).Wh
 func (i *Insight) Search(f JobFilter) (page Page) { return i.impl.(*insight).Search(f) }
 
 // Each passes the jobs of a page to take, which returns false to end the page with that job. A
-// message may lack its payload, is valid only during the call, and must not be changed. Each
+// message may lack its payload and result, is valid only during the call, and must not be changed. Each
 // ignores JobFilter.Limit, and returns Page.Next.
 //
 //go:noinline
@@ -125,7 +126,7 @@ func (i *Insight) Each(f JobFilter, take func(*logv1.Job) (more bool)) (next Job
 	return i.impl.(*insight).Each(f, take)
 }
 
-// Jobs is Search with the payloads. It returns the jobs and Page.Next.
+// Jobs is Search with the payloads and results. It returns the jobs and Page.Next.
 //
 //go:noinline
 func (i *Insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
@@ -145,7 +146,7 @@ func (i *Insight) CountPage(f JobFilter) (n uint64, next JobID) {
 func (i *Insight) Count(f JobFilter) (total uint64) { return i.impl.(*insight).Count(f) }
 
 // Ended visits the jobs that finished at or after fromMs and before beforeMs, in that order. A
-// message has no payload, and is valid only during the call.
+// message may lack its payload and result, and is valid only during the call.
 //
 //go:noinline
 func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
@@ -251,7 +252,7 @@ func (o *RetryOrder) Next(previous []*logv1.ManyOutcome) (ids []uint64) {
 }
 
 // PlanRepair begins a dry run, to which Add adds jobs. each is called with every job that would be
-// retried or copied. That job may lack its payload, and must not be changed.
+// retried or copied. That job may lack its payload and result, and must not be changed.
 //
 //go:noinline
 func (i *Insight) PlanRepair(each func(*logv1.Job)) *RepairPlan {

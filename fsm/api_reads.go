@@ -13,6 +13,18 @@ import (
 //go:noinline
 func (m *Machine) Job(id JobID) (*logv1.Job, bool) { return m.impl.(*machine).Job(id) }
 
+// JobWithoutPayload is [Insight.JobWithoutPayload] on the live state.
+//
+//go:noinline
+func (m *Machine) JobWithoutPayload(id JobID) *logv1.Job {
+	return m.impl.(*machine).JobWithoutPayload(id)
+}
+
+// JobResult returns the result of a job, or nil. It must not be changed.
+//
+//go:noinline
+func (m *Machine) JobResult(id JobID) []byte { return m.impl.(*machine).JobResult(id) }
+
 // JobState returns the state of a job, or STATE_UNSPECIFIED if there is no such job.
 //
 //go:noinline
@@ -76,8 +88,8 @@ func (m *Machine) Passed(limit int) (list []PassedJob) { return m.impl.(*machine
 
 // Prerequisites visits the stored prerequisites of a job whose origins are above after, in
 // ascending order, until visit returns false. For one that was retried, it visits the job that is
-// counted. The jobs may lack their payloads, and must not be changed. missing counts all
-// prerequisites that were deleted. A manual retry has those of its original.
+// counted. The jobs may lack their payloads and results, and must not be changed. missing counts
+// all prerequisites that were deleted. A manual retry has those of its original.
 //
 //go:noinline
 func (m *Machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (missing uint64) {
@@ -106,6 +118,13 @@ func (m *Machine) Children(id, after JobID, only []uint64, visit func(*logv1.Job
 //go:noinline
 func (m *Machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.CheckpointRecord, needsRetry bool) bool) {
 	m.impl.(*machine).Checkpoints(id, from, visit)
+}
+
+// ListCheckpoints is Checkpoints for a caller that does not need every value.
+//
+//go:noinline
+func (m *Machine) ListCheckpoints(id JobID, from CheckpointKey, visit func(ListedCheckpoint) bool) {
+	m.impl.(*machine).ListCheckpoints(id, from, visit)
 }
 
 // Repair returns the report of a repair by the number in its result, and whether the repair has

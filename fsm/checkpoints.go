@@ -5,8 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -24,9 +23,6 @@ const (
 	signalCheckpoint = logv1.CheckpointType_CHECKPOINT_TYPE_SIGNAL
 )
 
-// checkpoint is immutable once it is stored.
-type checkpoint = logv1.CheckpointRecord
-
 func checkpointLess(a, b *checkpoint) bool {
 	if a.Owner != b.Owner {
 		return a.Owner < b.Owner
@@ -39,7 +35,7 @@ func sizeOf(c *checkpoint) int64 {
 	if c == nil {
 		return 0
 	}
-	return int64(CheckpointOverhead + len(c.Name) + len(c.Value) + len(c.Parent) + len(c.Output) + awaitedChildBytes*len(c.Children))
+	return int64(CheckpointOverhead + len(c.Name) + c.Value.Len() + len(c.Parent) + c.Output.Len() + awaitedChildBytes*len(c.Children))
 }
 
 func ownerOf(j *logv1.Job) uint64 { return cmp.Or(j.Resume.GetOwner(), originOf(j)) }
@@ -60,9 +56,9 @@ func (f *facts) checkpointOf(j *logv1.Job, of logv1.CheckpointType, name string)
 	return c
 }
 
-func checkCheckpoint(of logv1.CheckpointType, name string, value []byte) *logv1.Refusal {
-	if len(value) > MaxCheckpointValueBytes {
-		return invalid("value", strconv.Itoa(len(value)), "at most 262144 bytes")
+func checkCheckpoint(of logv1.CheckpointType, name string, size int) *logv1.Refusal {
+	if size > MaxCheckpointValueBytes {
+		return invalid("value", strconv.Itoa(size), "at most 262144 bytes")
 	}
 	if of >= errorCheckpoint {
 		return checkText("name", name, 1, MaxReplayNameBytes)
@@ -88,7 +84,7 @@ func (m *machine) checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
 			return invalid("name", k.name, "each name once in a request")
 		}
 		duration := c.GetDurationMs()
-		refusal := firstOf(checkCheckpoint(k.of, k.name, c.GetValue()), within("duration_ms", &duration, 0, mostMillis),
+		refusal := firstOf(checkCheckpoint(k.of, k.name, len(c.GetValue())), within("duration_ms", &duration, 0, mostMillis),
 			checkCount("output", len(c.GetOutput()), MaxCheckpointValueBytes), checkCall(c.GetParent(), c.GetIdleMs()))
 		if refusal != nil {
 			return refusal
@@ -183,7 +179,7 @@ func (m *machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoint
 		} else if was.Job == saver.Id && was.Attempt == saver.Attempt && was.Sequence > s.GetSequence() {
 			continue
 		}
-		c := &checkpoint{Type: n.GetType(), Name: n.GetName(), Value: n.GetValue(), Job: saver.Id, Attempt: saver.Attempt,
+		c := &checkpoint{Type: n.GetType(), Name: n.GetName(), Value: jobstore.ValueOf(n.GetValue()), Job: saver.Id, Attempt: saver.Attempt,
 			Sequence: s.GetSequence(), DurationMs: n.GetDurationMs()}
 		list, grown = append(list, c), grown+sizeOf(c)-sizeOf(was)
 	}
@@ -250,6 +246,7 @@ func (m *machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
 	for _, c := range list {
 		c.Owner, c.SavedMs = ownerOf(j), cmp.Or(c.SavedMs, m.wall)
 		was, _ := m.checkpoints.Set(c)
+		m.keepValues(c, was)
 		g = g.with(c, was)
 	}
 	m.countSaved(j, g, 1)
@@ -257,13 +254,13 @@ func (m *machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
 
 // changeCheckpoint replaces a stored checkpoint of an edit with a changed copy.
 func (m *machine) changeCheckpoint(j *logv1.Job, c *checkpoint, change func(*checkpoint)) {
-	c = proto.CloneOf(c)
+	c = c.clone()
 	change(c)
 	m.storeCheckpoints(j, c)
 }
 
 func (m *machine) removeCheckpoint(j *logv1.Job, c *checkpoint) {
-	m.checkpoints.Delete(c)
+	m.deleteCheckpoint(c)
 	m.countSaved(j, growthOfSave{}.with(c, nil), -1)
 }
 
@@ -299,10 +296,10 @@ func (m *machine) deleteCheckpoints(owner uint64, most int) (deleted int, done b
 			first = c
 			return false
 		})
-		if done = first.GetOwner() != owner; done || deleted == most {
+		if done = first == nil || first.Owner != owner; done || deleted == most {
 			return deleted, done
 		}
-		m.checkpoints.Delete(first)
+		m.deleteCheckpoint(first)
 		m.bytes -= sizeOf(first) + checkpointRecordBytes
 	}
 }

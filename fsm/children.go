@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -79,12 +80,12 @@ func (m *machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 // enqueueChild returns the origin of the child with a name, which it creates unless there is one.
 func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *logv1.Refusal) {
 	parent, kind := old.Job, child.GetJob().GetKind()
-	if refusal := checkCheckpoint(childCheckpoint, child.GetName(), nil); refusal != nil {
+	if refusal := checkCheckpoint(childCheckpoint, child.GetName(), 0); refusal != nil {
 		return 0, refusal
 	}
 	if known := m.checkpointOf(parent, childCheckpoint, child.GetName()); known != nil {
-		if string(known.Value) != kind {
-			return 0, invalid("kind", kind, strconv.Quote(string(known.Value))+", the kind of the child that already has the name "+strconv.Quote(known.Name))
+		if was := string(m.jobs.Bytes(known.Value, nil)); was != kind {
+			return 0, invalid("kind", kind, strconv.Quote(was)+", the kind of the child that already has the name "+strconv.Quote(known.Name))
 		}
 		return known.Child, m.retryChild(parent, known.Child)
 	}
@@ -95,7 +96,7 @@ func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *log
 	if n.User = parent.User; n.Trace == nil {
 		n.Trace = parent.Trace
 	}
-	c := &checkpoint{Type: childCheckpoint, Name: child.GetName(), Value: []byte(kind), Job: parent.Id, Attempt: parent.Attempt}
+	c := &checkpoint{Type: childCheckpoint, Name: child.GetName(), Value: jobstore.ValueOf([]byte(kind)), Job: parent.Id, Attempt: parent.Attempt}
 	a := admission{resume: &logv1.Resume{Parent: originOf(parent), Name: c.Name, Depth: parent.Resume.GetDepth() + 1, Attached: true}}
 	if refusal := firstOf(m.roomForCheckpoints(parent, 1, sizeOf(c)), m.admit(nil, m.batch.by, n, &a)); refusal != nil {
 		return 0, refusal

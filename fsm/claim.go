@@ -199,6 +199,7 @@ func (m *machine) drop(fence uint64, c claim, j *logv1.Job) {
 	}
 	m.countRunning(j.Queue, j.User, -1)
 	m.vacate(j)
+	m.closeStream(j)
 	if c.charges != nil {
 		m.releaseCharges(c.charges, j)
 	}

@@ -26,9 +26,10 @@
 //	positions, callback  jobs that wait for others of the same request
 //	kept_results.go   which finished jobs are kept beyond retention
 //	checkpoints, children, suspension, resume_*  resumable jobs
+//	checkpoint_record.go  a checkpoint in memory and in a snapshot
 //	attempt_costs.go  the costs that a job's attempts reported
 //	job.go            the states of a job and the moves between them
-//	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
+//	internal/jobstore how jobs and their large values are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
 //	attempts.go       a job's attempts, and the errors that are kept of them
 //	lease.go          when a claim ends by itself

@@ -16,7 +16,7 @@ func (m *machine) CheckInvariants() error {
 		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex(), resume: newResumeCheck()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
-		c.checkWaits, c.checkDependencies, c.checkResume, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
+		c.checkWaits, c.checkDependencies, c.checkResume, c.checkValues, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -413,8 +413,8 @@ func (c *check) checkOutput() (err error) {
 	m.chunks.Scan(func(p piece) bool { chunks = append(chunks, p); return true })
 	m.streams.Scan(func(last piece) bool {
 		rec, ok := m.jobs.Find(last.job)
-		if !ok || last.attempt < 1 || last.attempt > rec.Job.Attempt || len(last.data) >= leastChunk || last.offset >= farOffset {
-			err = fmt.Errorf("a stream of attempt %d of job %d, with a last piece of %d bytes at %d", last.attempt, last.job, len(last.data), last.offset)
+		if !ok || last.attempt < 1 || last.attempt > rec.Job.Attempt || last.data.Len() >= leastChunk || last.offset >= farOffset {
+			err = fmt.Errorf("a stream of attempt %d of job %d, with a last piece of %d bytes at %d", last.attempt, last.job, last.data.Len(), last.offset)
 			return false
 		}
 		for i := 0; len(chunks) > 0 && !streamLess(last, chunks[0]); i++ {
@@ -422,15 +422,15 @@ func (c *check) checkOutput() (err error) {
 			if chunks = chunks[1:]; len(chunks) > 0 && !streamLess(last, chunks[0]) {
 				next = chunks[0]
 			}
-			if streamLess(p, last) || len(p.data) == 0 || len(p.data) > mostChunk || p.offset >= farOffset || p.end() != next.offset {
-				err = fmt.Errorf("chunk %d of attempt %d of job %d holds %d bytes at %d", i, p.attempt, p.job, len(p.data), p.offset)
+			if streamLess(p, last) || p.data.Len() == 0 || p.data.Len() > mostChunk || p.offset >= farOffset || p.end() != next.offset {
+				err = fmt.Errorf("chunk %d of attempt %d of job %d holds %d bytes at %d", i, p.attempt, p.job, p.data.Len(), p.offset)
 				return false
 			}
-			kept[p.job] += int64(len(p.data))
-			c.bytes += int64(len(p.data) + chunkOverhead)
+			kept[p.job] += int64(p.data.Len())
+			c.bytes += int64(p.data.Len() + chunkOverhead)
 		}
-		kept[last.job] += int64(len(last.data))
-		c.bytes += int64(len(last.data) + streamOverhead)
+		kept[last.job] += int64(last.data.Len())
+		c.bytes += int64(last.data.Len() + streamOverhead)
 		if streams[last.job]++; streams[last.job] > mostStreams {
 			err = fmt.Errorf("job %d has %d streams", last.job, streams[last.job])
 		}

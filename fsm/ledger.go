@@ -250,7 +250,7 @@ func (l *ledger) countRest(f *facts) {
 	room := jobstore.NewRecord()
 	output := func(p piece) bool {
 		if rec, ok := f.jobs.Look(p.job, room); ok {
-			l.countOutput(rec.Job, int64(len(p.data)))
+			l.countOutput(rec.Job, int64(p.data.Len()))
 		}
 		return true
 	}

@@ -172,8 +172,8 @@ func (m *machine) JobState(id JobID) logv1.State {
 	return logv1.State_STATE_UNSPECIFIED
 }
 
-func (i *insight) JobWithoutPayload(id JobID) *logv1.Job {
-	if rec, ok := i.jobs.Find(uint64(id)); ok {
+func (f *facts) JobWithoutPayload(id JobID) *logv1.Job {
+	if rec, ok := f.jobs.Find(uint64(id)); ok {
 		return rec.Job
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -153,11 +154,12 @@ func (m *machine) grown() []JobID {
 // streams of a job together the newest max_output_bytes are kept, or a little less, but never less than seven eighths of that.
 
 // piece is a part of a stream. Its bytes never change, but a last piece can grow; see appendToLast.
+// The job table keeps the data of chunks, and that of a last piece once its claim has ended.
 type piece struct {
 	job     uint64
 	attempt int32
 	offset  uint64
-	data    []byte
+	data    jobstore.Value
 }
 
 func streamLess(a, b piece) bool { return a.job < b.job || a.job == b.job && a.attempt < b.attempt }
@@ -166,10 +168,11 @@ func chunkLess(a, b piece) bool {
 	return streamLess(a, b) || a.job == b.job && a.attempt == b.attempt && a.offset < b.offset
 }
 
-func (p piece) end() uint64 { return p.offset + uint64(len(p.data)) }
+func (p piece) end() uint64 { return p.offset + uint64(p.data.Len()) }
 
-func (p piece) record() *logv1.ChunkRecord {
-	return &logv1.ChunkRecord{Job: p.job, Attempt: p.attempt, Offset: p.offset, Data: p.data}
+// pieceRecord returns a record that is valid until the buffer is used again.
+func (f *facts) pieceRecord(p piece, buffer *[]byte) *logv1.ChunkRecord {
+	return &logv1.ChunkRecord{Job: p.job, Attempt: p.attempt, Offset: p.offset, Data: f.jobs.Bytes(p.data, buffer)}
 }
 
 // lastPiece returns that of a job's newest attempt, which is empty if there is no stream yet.
@@ -199,23 +202,26 @@ func (m *machine) appendOutput(last piece, data []byte) {
 	// So at least seven eighths of what may be kept are.
 	whole := int(max(leastChunk, min(mostChunk, most/chunkDivisor)))
 	if over := int64(len(data)) - most; over > 0 { // what was before goes in any case
-		last.offset, last.data = last.end()+uint64(over), nil
+		last.offset, last.data = last.end()+uint64(over), jobstore.Value{}
 		m.setLast(last)
 		m.trimOutput(job, 0)
 		data = data[over:]
 	}
-	for len(last.data)+len(data) >= leastChunk {
-		n := min(len(last.data)+len(data), whole)
+	tail := m.jobs.Bytes(last.data, nil)
+	if last.data.IsKept() { // after a restore; the table's bytes must not be appended to
+		tail = slices.Clip(tail)
+	}
+	for len(tail)+len(data) >= leastChunk {
+		n := min(len(tail)+len(data), whole) - len(tail)
 		chunk := last
-		chunk.data = joined(last.data, data[:n-len(last.data)])
-		data = data[n-len(last.data):]
-		last.offset, last.data = chunk.end(), nil
+		chunk.data = jobstore.ValueOf(joined(tail, data[:n]))
+		tail, data = nil, data[n:]
+		last.offset, last.data = chunk.end(), jobstore.Value{}
 		m.setLast(last)
-		m.chunks.Set(chunk)
-		m.count(job, len(chunk.data), chunkOverhead)
+		m.addChunk(chunk)
 	}
 	if len(data) > 0 {
-		last.data = appendToLast(last.data, data)
+		last.data = jobstore.ValueOf(appendToLast(tail, data))
 		m.setLast(last)
 	}
 	m.trimOutput(job, most)
@@ -247,9 +253,39 @@ func (m *machine) count(job uint64, bytes, overhead int) {
 	m.bytes += int64(bytes + overhead)
 }
 
+// setLast stores a last piece with new data.
 func (m *machine) setLast(last piece) {
 	old, _ := m.streams.SetHint(last, &m.streamHint)
-	m.count(last.job, len(last.data)-len(old.data), 0)
+	m.jobs.Free(old.data)
+	m.count(last.job, last.data.Len()-old.data.Len(), 0)
+}
+
+// closeStream moves the last piece of an attempt that has ended out of memory.
+func (m *machine) closeStream(j *logv1.Job) {
+	if m.kept[j.Id] == 0 {
+		return
+	}
+	if last := m.lastPiece(j); !last.data.IsKept() {
+		if last.data = m.jobs.Keep(last.data); last.data.IsKept() {
+			m.setLast(last)
+		}
+	}
+}
+
+func (m *machine) addChunk(p piece) {
+	p.data = m.jobs.Keep(p.data)
+	m.chunks.Set(p)
+	m.count(p.job, p.data.Len(), chunkOverhead)
+}
+
+// withoutFirst returns a piece without its first n bytes, in memory.
+func (m *machine) withoutFirst(p piece, n int64) piece {
+	var rest []byte
+	if n < int64(p.data.Len()) {
+		rest = bytes.Clone(m.jobs.Bytes(p.data, nil)[n:])
+	}
+	p.offset, p.data = p.offset+uint64(n), jobstore.ValueOf(rest)
+	return p
 }
 
 // makeStream makes room for one more stream of the job, and the stream.
@@ -273,26 +309,25 @@ func (m *machine) makeStream(last piece) {
 func (m *machine) dropOldest(job uint64, over, small int64) bool {
 	var last piece // the first that is not empty
 	m.streams.Ascend(piece{job: job}, func(p piece) bool {
-		if p.job == job && len(p.data) > 0 {
+		if p.job == job && p.data.Len() > 0 {
 			last = p
 		}
-		return p.job == job && len(p.data) == 0
+		return p.job == job && p.data.Len() == 0
 	})
 	var chunk piece
 	m.chunks.Ascend(piece{job: job}, func(p piece) bool { chunk = p; return false })
 	switch {
-	case chunk.job == job && len(chunk.data) > 0 && (len(last.data) == 0 || chunk.attempt <= last.attempt):
-		m.dropChunk(chunk)
-		if size := int64(len(chunk.data)); size > over && size > small {
-			rest := chunk
-			rest.offset, rest.data = chunk.offset+uint64(over), bytes.Clone(chunk.data[over:])
-			m.chunks.Set(rest)
-			m.count(job, len(rest.data), chunkOverhead)
+	case chunk.job == job && chunk.data.Len() > 0 && (last.data.Len() == 0 || chunk.attempt <= last.attempt):
+		if size := int64(chunk.data.Len()); size > over && size > small {
+			m.addChunk(m.withoutFirst(chunk, over))
 		}
-	case len(last.data) > 0:
-		n := min(over, int64(len(last.data)))
-		last.offset, last.data = last.offset+uint64(n), bytes.Clone(last.data[n:])
-		m.setLast(last)
+		m.dropChunk(chunk)
+	case last.data.Len() > 0:
+		rest := m.withoutFirst(last, min(over, int64(last.data.Len())))
+		if last.data.IsKept() {
+			rest.data = m.jobs.Keep(rest.data)
+		}
+		m.setLast(rest)
 	default:
 		return false
 	}
@@ -301,7 +336,8 @@ func (m *machine) dropOldest(job uint64, over, small int64) bool {
 
 func (m *machine) dropChunk(p piece) {
 	m.chunks.Delete(p)
-	m.count(p.job, -len(p.data), -chunkOverhead)
+	m.jobs.Free(p.data)
+	m.count(p.job, -p.data.Len(), -chunkOverhead)
 }
 
 // dropStream forgets a stream and says how many pieces it had.
@@ -318,7 +354,8 @@ func (m *machine) dropStream(last piece) int {
 		m.dropChunk(p)
 	}
 	m.streams.Delete(last)
-	m.count(last.job, -len(last.data), -streamOverhead)
+	m.jobs.Free(last.data)
+	m.count(last.job, -last.data.Len(), -streamOverhead)
 	return 1 + len(gone)
 }
 
@@ -344,11 +381,13 @@ func (m *machine) deleteOutput(job uint64) (pieces int) {
 // rebuildOutput counts what a snapshot brought. Another machine may append to the same last pieces,
 // so these lose their spare capacity.
 func (m *machine) rebuildOutput() {
-	m.chunks.Scan(func(p piece) bool { m.count(p.job, len(p.data), chunkOverhead); return true })
+	m.chunks.Scan(func(p piece) bool { m.count(p.job, p.data.Len(), chunkOverhead); return true })
 	streams := newTree(streamLess)
 	m.streams.Scan(func(p piece) bool {
-		m.count(p.job, len(p.data), streamOverhead)
-		p.data = slices.Clip(p.data)
+		m.count(p.job, p.data.Len(), streamOverhead)
+		if !p.data.IsKept() {
+			p.data = jobstore.ValueOf(slices.Clip(m.jobs.Bytes(p.data, nil)))
+		}
 		streams.Load(p)
 		return true
 	})
@@ -403,7 +442,10 @@ func (m *machine) firstKept(job uint64, attempt int32, last piece, offset uint64
 func (m *machine) readPieces(out *OutputPiece, job uint64, last piece, most int) {
 	at := out.Offset
 	take := func(p piece) bool {
-		data := p.data[at-p.offset:]
+		if most <= 0 { // The caller asks only where the output ends.
+			return false
+		}
+		data := m.jobs.Bytes(p.data, nil)[at-p.offset:]
 		data = data[:min(len(data), most)]
 		if len(data) > 0 {
 			out.Data = append(out.Data, data[:len(data):len(data)])

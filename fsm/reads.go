@@ -129,6 +129,13 @@ func (m *machine) Job(id JobID) (*logv1.Job, bool) {
 	return m.jobs.Whole(rec), true
 }
 
+func (m *machine) JobResult(id JobID) []byte {
+	if rec, ok := m.jobs.Find(uint64(id)); ok {
+		return m.jobs.Result(rec)
+	}
+	return nil
+}
+
 func (m *machine) Queue(name string) (*logv1.Queue, bool) {
 	rec, ok := m.queue(name)
 	if !ok {

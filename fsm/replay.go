@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -29,10 +30,13 @@ func IsReplayRecord(c *logv1.CheckpointRecord) bool { return c.GetType() >= erro
 
 // replayBytes is the part of sizeOf that counts toward MaxReplayBytes.
 func replayBytes(c *checkpoint) int64 {
-	if IsReplayRecord(c) {
+	if c.isReplay() {
 		return sizeOf(c)
 	}
-	return int64(len(c.GetParent()) + len(c.GetOutput()))
+	if c == nil {
+		return 0
+	}
+	return int64(len(c.Parent) + c.Output.Len())
 }
 
 // editReplay gives an edit its own copy of the field, which may then be changed.
@@ -110,7 +114,7 @@ type growthOfSave struct {
 
 func (g growthOfSave) with(c, was *checkpoint) growthOfSave {
 	if was == nil {
-		if g.count++; IsReplayRecord(c) {
+		if g.count++; c.isReplay() {
 			g.records++
 		}
 	}
@@ -178,12 +182,12 @@ func (m *machine) admitSave(j, saver *logv1.Job, s *logv1.SaveCheckpoints, out *
 	list := make([]*checkpoint, len(s.Checkpoints))
 	for i, n := range s.Checkpoints {
 		was := m.checkpointOf(j, n.Type, n.Name)
-		c := &checkpoint{Type: n.Type, Name: n.Name, Value: n.Value, Job: saver.Id, Attempt: saver.Attempt, Sequence: s.Sequence,
+		c := &checkpoint{Type: n.Type, Name: n.Name, Value: jobstore.ValueOf(n.Value), Job: saver.Id, Attempt: saver.Attempt, Sequence: s.Sequence,
 			DurationMs: n.DurationMs, After: n.After, Parent: n.Parent, IdleMs: n.IdleMs}
 		switch {
-		case was.GetJob() == saver.Id && was.Attempt == saver.Attempt && was.Sequence > s.Sequence:
+		case was != nil && was.Job == saver.Id && was.Attempt == saver.Attempt && was.Sequence > s.Sequence:
 			list[i] = was
-		case IsReplayRecord(c) && !g.with(c, was).fits(j, errorsPercent):
+		case c.isReplay() && !g.with(c, was).fits(j, errorsPercent):
 			out.Dropped = true
 		default:
 			list[i], g = c, g.with(c, was)
@@ -193,8 +197,8 @@ func (m *machine) admitSave(j, saver *logv1.Job, s *logv1.SaveCheckpoints, out *
 		return nil, refusal
 	}
 	for i, c := range list {
-		output := s.Checkpoints[i].Output
-		if c == nil || c.Owner != 0 || len(output) == 0 {
+		output := jobstore.ValueOf(s.Checkpoints[i].Output)
+		if c == nil || c.Owner != 0 || output.Len() == 0 {
 			continue
 		}
 		if more := g.with(&checkpoint{Output: output}, &checkpoint{}); more.fits(j, outputPercent) && m.quotaForSave(j, more) == nil {
@@ -217,10 +221,13 @@ func (m *machine) storeOutcome(j *logv1.Job, c *checkpoint, readsRenewal bool) u
 		c.Order = j.Resume.GetReplay().GetLast()
 	default:
 		was := m.checkpointOf(j, c.Type, c.Name)
-		if c.Order = was.GetOrder(); c.Order == 0 {
+		if was != nil {
+			c.Order, c.Echoed, c.Forgotten, c.ForgottenAt = was.Order, was.Echoed, was.Forgotten, was.ForgottenAt
+		}
+		if c.Order == 0 {
 			c.Order = nextOrder(j)
 		}
-		c.Number, c.Echoed, c.Forgotten, c.ForgottenAt = c.Order, was.GetEchoed(), was.GetForgotten(), was.GetForgottenAt()
+		c.Number = c.Order
 		if was == nil && c.Type == stepCheckpoint {
 			goOn(j, c.After)
 			editReplay(j).Spared = false

@@ -6,6 +6,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -15,7 +16,7 @@ import (
 
 // stepOf returns the name of the step of an error, or what a wait waits for.
 func stepOf(c *checkpoint) string {
-	if !IsReplayRecord(c) {
+	if !c.isReplay() {
 		return c.Name
 	}
 	_, name, _ := strings.Cut(c.Name, ":")
@@ -31,7 +32,7 @@ func forgetOutcome(j *logv1.Job, c *checkpoint) {
 	if c.Order != 0 && isSettledOutcome(j, c) {
 		c.Forgotten, c.ForgottenAt = cmp.Or(c.Forgotten, c.Order), j.Resume.GetReplay().GetLast()
 	}
-	c.Order, c.Value, c.Output, c.Failed, c.TimedOut = 0, nil, nil, false, false
+	c.Order, c.Value, c.Output, c.Failed, c.TimedOut = 0, jobstore.Value{}, jobstore.Value{}, false, false
 }
 
 // savedErrors returns those that are not forgotten, the latest first.
@@ -189,6 +190,6 @@ func (m *machine) forgetPolled(j *logv1.Job, skippedNumbers []uint64) bool {
 	}
 	return m.forgetErrors(j, func(c *checkpoint) bool {
 		next, replayed := taken.next(c.Parent, c.Order), !skipped[c.Number] && (c.Job != j.Id || c.Attempt != j.Attempt)
-		return replayed && (c.Order < abandoned || next.GetType() == waitCheckpoint && skipped[next.Number])
+		return replayed && (c.Order < abandoned || next != nil && next.Type == waitCheckpoint && skipped[next.Number])
 	})
 }

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -145,7 +143,7 @@ func (m *machine) beginWait(j *logv1.Job, n *logv1.NewWait) *checkpoint {
 	case !isCalled(n):
 		return nil
 	default:
-		w = proto.CloneOf(w)
+		w = w.clone()
 		forgetOutcome(j, w)
 	}
 	if w.Job, w.Attempt = j.Id, 0; n.TimeoutMs > 0 {
@@ -210,7 +208,7 @@ func (m *machine) endWaits(j *logv1.Job, ends []waitEnd) {
 
 // openWaitFor returns the job's open wait for a signal, or nil.
 func (f *facts) openWaitFor(j *logv1.Job, signal string) *checkpoint {
-	if w := f.checkpointOf(j, waitCheckpoint, signalWait+signal); w.GetJob() == j.Id && w.Order == 0 {
+	if w := f.checkpointOf(j, waitCheckpoint, signalWait+signal); w != nil && w.Job == j.Id && w.Order == 0 {
 		return w
 	}
 	return nil

@@ -150,7 +150,7 @@ func (m *machine) loadMore(k kind, body []byte) error {
 		if k == kindStream {
 			tree = m.streams
 		}
-		tree.Load(piece{job: r.GetJob(), attempt: r.GetAttempt(), offset: r.GetOffset(), data: r.GetData()})
+		tree.Load(piece{job: r.GetJob(), attempt: r.GetAttempt(), offset: r.GetOffset(), data: m.jobs.Keep(jobstore.ValueOf(r.GetData()))})
 		return err
 	}
 	return m.loadSchedules(k, body)

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sort"
 
-	"google.golang.org/protobuf/proto"
-
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -17,6 +15,33 @@ type CheckpointKey struct {
 }
 
 func (m *machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.CheckpointRecord, needsRetry bool) bool) {
+	m.ListCheckpoints(id, from, func(c ListedCheckpoint) bool { return visit(c.Whole(), c.NeedsRetry) })
+}
+
+// ListedCheckpoint is a checkpoint whose value and output have not been read.
+type ListedCheckpoint struct {
+	// Record lacks the value and the output, except that the value of a child is its kind.
+	Record     *logv1.CheckpointRecord
+	ValueBytes int
+	// NeedsRetry is true for a child that enqueuing it again would retry.
+	NeedsRetry bool
+	// Whole returns the record with its value and output, which it may read from disk. It must be
+	// called during the visit.
+	Whole func() *logv1.CheckpointRecord
+}
+
+func (m *machine) ListCheckpoints(id JobID, from CheckpointKey, visit func(ListedCheckpoint) bool) {
+	m.eachCheckpoint(id, from, func(c *checkpoint, needsRetry bool) bool {
+		listed := ListedCheckpoint{Record: c.record(), ValueBytes: c.Value.Len(), NeedsRetry: needsRetry,
+			Whole: func() *logv1.CheckpointRecord { return m.wholeCheckpoint(c, nil, nil) }}
+		if c.Child != 0 {
+			listed.Record = listed.Whole()
+		}
+		return visit(listed)
+	})
+}
+
+func (m *machine) eachCheckpoint(id JobID, from CheckpointKey, visit func(c *checkpoint, needsRetry bool) bool) {
 	rec, ok := m.current(uint64(id))
 	if !ok || rec.Job.Resume.GetCheckpoints() == 0 { // a follow-up may still be deleting some
 		return
@@ -29,7 +54,7 @@ func (m *machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.
 		case c.Type == signalCheckpoint && !isSet(c, j):
 			return true
 		case c.Type == waitCheckpoint && m.isLapsed(j, c):
-			c = proto.CloneOf(c)
+			c = c.clone()
 			forgetOutcome(j, c)
 			return visit(c, false)
 		case c.Child == 0 || c.Child > j.Id || m.attached[c.Child].outcome == succeeded:

@@ -9,12 +9,6 @@ import (
 
 // This file says how the state of resumable jobs is restored and checked.
 
-func (f *facts) loadCheckpoint(body []byte) error {
-	c, err := decode(body, &checkpoint{})
-	f.checkpoints.Load(c)
-	return err
-}
-
 func (m *machine) rebuildCheckpoints() {
 	m.checkpoints.Scan(func(c *checkpoint) bool {
 		m.bytes += sizeOf(c) + checkpointRecordBytes
@@ -108,7 +102,7 @@ func (c *check) checkResume() (err error) {
 	m, d := c.m, &c.resume
 	m.checkpoints.Scan(func(one *checkpoint) bool {
 		c.bytes += sizeOf(one) + checkpointRecordBytes
-		if one.Type < stepCheckpoint || one.Type > waitCheckpoint || checkCheckpoint(one.Type, one.Name, one.Value) != nil || one.Child > m.lastJob {
+		if one.Type < stepCheckpoint || one.Type > waitCheckpoint || checkCheckpoint(one.Type, one.Name, one.Value.Len()) != nil || one.Child > m.lastJob {
 			err = fmt.Errorf("job %d has an impossible checkpoint", one.Owner)
 		}
 		if !m.isQueued(one.Owner, dropsCheckpoints) {

@@ -197,7 +197,8 @@ const maxKeyUsers = 4096
 
 // Page is one part of the result of a search.
 type Page struct {
-	// Jobs are the matches, newest first. They may lack their payloads, and must not be changed.
+	// Jobs are the matches, newest first. They may lack their payloads and results, and must not
+	// be changed.
 	Jobs []*logv1.Job
 	// Next is the JobFilter.Before of the next page, or 0 if there is none.
 	Next JobID

@@ -93,8 +93,9 @@ func (s *snapshot) write(e *encoder) {
 	})
 	s.nodes.Scan(func(_ string, n *logv1.SetNode) bool { return e.frame(kindNode, n) })
 	s.decisions.Scan(func(_ uint64, d *logv1.DecisionRecord) bool { return e.frame(kindDecision, d) })
-	s.chunks.Scan(func(p piece) bool { return e.frame(kindChunk, p.record()) })
-	s.streams.Scan(func(p piece) bool { return e.frame(kindStream, p.record()) })
+	var value, output []byte // buffers for reads from the store
+	s.chunks.Scan(func(p piece) bool { return e.frame(kindChunk, s.pieceRecord(p, &value)) })
+	s.streams.Scan(func(p piece) bool { return e.frame(kindStream, s.pieceRecord(p, &value)) })
 	s.schedules.Scan(func(_ string, r *scheduleRec) bool { return e.frame(kindSchedule, r.record()) })
 	s.waiting.Scan(func(t waitingTick) bool { return e.frame(kindWaiting, t.record()) })
 	s.ticks.Scan(func(t *logv1.TickRecord) bool { return e.frame(kindTick, t) })
@@ -112,7 +113,7 @@ func (s *snapshot) write(e *encoder) {
 	s.writeWaits(e)
 	s.revoked.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindRevokedKey, k) })
 	s.writeRepairs(e)
-	s.checkpoints.Scan(func(c *checkpoint) bool { return e.frame(kindCheckpoint, c) })
+	s.checkpoints.Scan(func(c *checkpoint) bool { return e.frame(kindCheckpoint, s.wholeCheckpoint(c, &value, &output)) })
 }
 
 // headerRules: 1 is not written.

@@ -1,12 +1,15 @@
 package fsm
 
 import (
+	"fmt"
+
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// PayloadStore keeps payloads of jobs outside of the memory that the garbage collector manages. It is no
-// part of the state: a snapshot holds all payloads, and is the same with any store or none.
+// PayloadStore keeps the payloads, results, output and checkpoint values of jobs outside of the memory
+// that the garbage collector manages. It calls all of them payloads. It is no part of the state: a
+// snapshot holds them all, and is the same with any store or none.
 type PayloadStore interface {
 	// Keep a copy of the payloads, one behind the other. nil: it can't now, and they stay in memory. Then
 	// it must answer quickly, as it is asked again after each batch.
@@ -33,6 +36,24 @@ func newJobTable(store PayloadStore) *jobstore.Table {
 		return jobstore.NewTable(nil)
 	}
 	return jobstore.NewTable(tableStore{store})
+}
+
+// checkValues proves that the job table keeps no value that nothing refers to.
+func (c *check) checkValues() error {
+	values, bytes := c.m.jobs.KeptValues()
+	found := func(v jobstore.Value) bool {
+		if v.IsKept() {
+			values, bytes = values-1, bytes-int64(v.Len())
+		}
+		return true
+	}
+	c.m.chunks.Scan(func(p piece) bool { return found(p.data) })
+	c.m.streams.Scan(func(p piece) bool { return found(p.data) })
+	c.m.checkpoints.Scan(func(one *checkpoint) bool { return found(one.Value) && found(one.Output) })
+	if values != 0 || bytes != 0 {
+		return fmt.Errorf("%d more values and %d more bytes are kept than are in use", values, bytes)
+	}
+	return nil
 }
 
 // BatchReader decodes log entries with fewer allocations than proto.Unmarshal, and with the same

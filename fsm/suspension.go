@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -17,7 +18,11 @@ func awaitsChildren(j *logv1.Job) bool {
 
 func (f *facts) awaitsSignal(j *logv1.Job, name string) bool {
 	s := j.Resume.GetSuspension()
-	return s.GetSignal() == name || s.GetRecorded() && f.openWaitFor(j, name).GetAttempt() == j.Attempt
+	if s.GetSignal() == name || !s.GetRecorded() {
+		return s.GetSignal() == name
+	}
+	w := f.openWaitFor(j, name)
+	return w != nil && w.Attempt == j.Attempt
 }
 
 func checkSuspend(s *logv1.Suspend) *logv1.Refusal {
@@ -54,7 +59,7 @@ func (m *machine) suspend(old, rec *jobRec, f *logv1.Finish) {
 			return
 		}
 		due, resumed, waits = later(m.wall, s.GetTimeoutMs()), logv1.StepKind_STEP_KIND_SIGNALED, !isSet(signal, j)
-		if signal.GetTimedOut() {
+		if signal != nil && signal.TimedOut {
 			resumed = logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT
 		}
 	}
@@ -94,7 +99,7 @@ func (m *machine) storeTimeout(j *logv1.Job, signal string) {
 }
 
 func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
-	if res.Refusal = checkCheckpoint(signalCheckpoint, s.GetName(), s.GetValue()); res.Refusal != nil {
+	if res.Refusal = checkCheckpoint(signalCheckpoint, s.GetName(), len(s.GetValue())); res.Refusal != nil {
 		return
 	}
 	old, ok := m.currentOrSelf(s.GetJob())
@@ -120,7 +125,7 @@ func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
 
 // storeSignal returns the job's new state. was is nil, or the timeout of a job that this one replaced.
 func (m *machine) storeSignal(old *jobRec, was *checkpoint, s *logv1.SignalJob) (logv1.State, *logv1.Refusal) {
-	c := &checkpoint{Type: signalCheckpoint, Name: s.GetName(), Value: s.GetValue(), Job: old.Job.Id, Attempt: old.Job.Attempt, By: m.batch.by}
+	c := &checkpoint{Type: signalCheckpoint, Name: s.GetName(), Value: jobstore.ValueOf(s.GetValue()), Job: old.Job.Id, Attempt: old.Job.Attempt, By: m.batch.by}
 	var added uint32
 	if was == nil {
 		added = 1

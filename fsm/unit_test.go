@@ -43,7 +43,8 @@ func TestCopyJob(t *testing.T) {
 		Result: []byte("r"), Error: "e", Labels: []*logv1.Label{{Key: "a"}}, RetryOf: 13, RetriedAs: 14, Place: 15, Limits: &logv1.Limits{}, PlacedMs: 16,
 		Progress: &logv1.Progress{Ppm: 1}, Coordinator: "c", FirstDueMs: 17, Schedule: "s", ScheduleId: 18, FireMs: 19,
 		FireCause: logv1.FireCause_FIRE_CAUSE_TICK, By: "b", CancelledBy: "c", Rounding: exact, StartByMs: 20, Trace: &logv1.TraceContext{},
-		AffinityIgnored: true, Prerequisites: &logv1.Prerequisites{}, Lineage: &logv1.Lineage{}, Resume: &logv1.Resume{}}
+		AffinityIgnored: true, Prerequisites: &logv1.Prerequisites{}, Lineage: &logv1.Lineage{}, Resume: &logv1.Resume{},
+		ValuesDropped: true}
 	fields := j.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !j.ProtoReflect().Has(fields.Get(i)) {

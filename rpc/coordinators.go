@@ -121,10 +121,10 @@ func (s *server) getCoordinator(ctx context.Context, r *v1.GetCoordinatorRequest
 		}
 		out.Coordinator, out.Index = coordinatorAnswer(view), m.AppliedIndex()
 		if view.Busy != 0 {
-			running, _ = m.Job(view.Busy)
+			running = m.JobWithoutPayload(view.Busy)
 		}
 		for _, id := range waiting {
-			if job, there := m.Job(id); there {
+			if job := m.JobWithoutPayload(id); job != nil {
 				line = append(line, job)
 			}
 		}

@@ -44,7 +44,7 @@ func checkListPrerequisites(r *v1.ListPrerequisitesRequest) error {
 }
 
 func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesRequest) (*v1.ListPrerequisitesResponse, error) {
-	job, _ := s.readJob(r.GetId())
+	job := s.FindJob(r.GetId())
 	if job == nil {
 		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
 	}
@@ -56,12 +56,12 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 	}
 	out := &v1.ListPrerequisitesResponse{}
 	limit, bytes, last := cmp.Or(int(r.GetLimit()), usualPage), 0, fsm.JobID(0)
-	add := func(one *logv1.Job) bool {
+	addFrom := func(m *fsm.Machine, one *logv1.Job) bool {
 		listed := convert.JobSummary(one)
 		if !seesAll && !ownJob(ctx, one) { // before it is measured: the page's length tells nothing of what is hidden
 			listed = access.Redacted(caller, listed)
 		} else if r.GetResults() {
-			listed.Result = one.GetResult()
+			listed.Result = m.JobResult(fsm.JobID(one.GetId()))
 		}
 		if bytes += sizeInJSON(listed); len(out.Jobs) == limit || len(out.Jobs) > 0 && bytes > maxPageBytes {
 			out.NextAfterId = uint64(last)
@@ -71,6 +71,7 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 		return true
 	}
 	s.node.View(func(m *fsm.Machine) {
+		add := func(one *logv1.Job) bool { return addFrom(m, one) }
 		switch out.Index = m.AppliedIndex(); {
 		case r.GetDependents():
 			m.Dependents(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)

@@ -176,7 +176,7 @@ func (s *server) listAttempts(ctx context.Context, r *v1.ListAttemptsRequest) (*
 	var attempts []fsm.Attempt
 	out := &v1.ListAttemptsResponse{}
 	s.node.View(func(m *fsm.Machine) {
-		job, _ = m.Job(fsm.JobID(r.GetId()))
+		job = m.JobWithoutPayload(fsm.JobID(r.GetId()))
 		attempts, out.Index = m.Attempts(fsm.JobID(r.GetId())), m.AppliedIndex()
 	})
 	if job == nil {

@@ -109,7 +109,7 @@ func (s *server) followOutput(ctx context.Context, r *v1.StreamOutputRequest, ou
 		return err
 	}
 	if !access.From(ctx).SeesAll() {
-		job, _ := s.readJob(r.GetId())
+		job := s.FindJob(r.GetId())
 		if job != nil && !ownJob(ctx, job) && !slices.Contains(s.Held(access.From(ctx).Name), r.GetId()) {
 			return notYours(ctx, "job")
 		}
@@ -149,7 +149,7 @@ func (s *server) awaitJob(ctx context.Context, id uint64) error {
 	}
 	if asked && s.node.CaughtUp() {
 		s.awaitIndex(ctx, least)
-		if job, _ := s.jobAt(id); job != nil {
+		if s.FindJob(id) != nil {
 			return nil
 		}
 	}

@@ -194,18 +194,22 @@ func (p *checkpointPage) start() fsm.CheckpointKey {
 	return from
 }
 
-func (p *checkpointPage) add(c *logv1.CheckpointRecord, needsRetry bool) (more bool) {
+func (p *checkpointPage) add(c fsm.ListedCheckpoint) (more bool) {
 	r, list := p.request, p.out.Checkpoints
-	listed := convert.CheckpointAnswer(c, r.GetValues())
-	if r.GetType() != 0 && r.GetType() != listed.Type || r.GetName() != "" && r.GetName() != listed.Name || fsm.IsReplayRecord(c) && !r.GetReplay() {
+	listed := convert.CheckpointAnswer(c)
+	if r.GetType() != 0 && r.GetType() != listed.Type || r.GetName() != "" && r.GetName() != listed.Name || fsm.IsReplayRecord(c.Record) && !r.GetReplay() {
 		return false
+	}
+	if r.GetValues() && listed.Child == 0 {
+		whole := c.Whole()
+		listed.Value, listed.Output = whole.GetValue(), whole.GetOutput()
 	}
 	if p.bytes += sizeInJSON(listed); len(list) == cmp.Or(int(r.GetLimit()), usualPage) || len(list) > 0 && p.bytes > maxPageBytes {
 		last := list[len(list)-1]
 		p.out.NextAfter = strconv.Itoa(int(last.Type)) + ":" + last.Name
 		return false
 	}
-	listed.NeedsRetry = needsRetry
+	listed.NeedsRetry = c.NeedsRetry
 	p.out.Checkpoints = append(p.out.Checkpoints, listed)
 	return true
 }
@@ -228,7 +232,7 @@ func (s *server) listCheckpoints(ctx context.Context, r *v1.ListCheckpointsReque
 		case !ownJob(ctx, job) && (holder == "" || holder != caller.Name):
 			err = notYours(ctx, "job")
 		default:
-			m.Checkpoints(id, page.start(), page.add)
+			m.ListCheckpoints(id, page.start(), page.add)
 			out, page.out.Index = page.out, m.AppliedIndex()
 		}
 	})

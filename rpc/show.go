@@ -66,9 +66,9 @@ func (i shows) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.S
 	}
 }
 
-// FindJob returns a job of this node's own state, or nil.
-func (s *server) FindJob(id uint64) *logv1.Job {
-	job, _ := s.readJob(id)
+// FindJob returns a job of this node's own state, or nil. It may lack its payload and result.
+func (s *server) FindJob(id uint64) (job *logv1.Job) {
+	s.node.View(func(m *fsm.Machine) { job = m.JobWithoutPayload(fsm.JobID(id)) })
 	return job
 }
 

@@ -1,6 +1,6 @@
-// Package payloads keeps the payloads of a node's jobs on disk instead of in memory. Files is the
-// node's fsm.PayloadStore. Nothing here is durable: a restart rebuilds it from the snapshot and the
-// log.
+// Package payloads keeps the payloads of a node's jobs on disk instead of in memory. Results, output
+// and checkpoint values are payloads to it too. Files is the node's fsm.PayloadStore. Nothing here
+// is durable: a restart rebuilds it from the snapshot and the log.
 //
 //	files.go    unlinked temporary files, their checksums and their write-back
 //	logged.go   large payloads, which are read from the log before they move to those files

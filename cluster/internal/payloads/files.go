@@ -138,9 +138,9 @@ func (p *Files) write(data []byte) *storedPayloads {
 	stored, err := p.append(data)
 	switch {
 	case err != nil && p.failed.IsZero():
-		p.log.Warn("cannot write payloads to disk; keeping the payloads of waiting jobs in memory", "error", err)
+		p.log.Warn("cannot write payloads to disk; keeping new payloads, results, output and checkpoints in memory", "error", err)
 	case err == nil && !p.failed.IsZero():
-		p.log.Info("writing the payloads of waiting jobs to disk again")
+		p.log.Info("writing payloads to disk again")
 	}
 	if err != nil {
 		p.granted, p.failed = 0, time.Now()

@@ -55,7 +55,7 @@ func TestPayloadFiles(t *testing.T) {
 			if got, err := m.Snapshot().Digest(); err != nil || got != want {
 				t.Errorf("the state is another one: %v", err)
 			}
-			if said := strings.Count(log.String(), "waiting jobs in memory"); (files.last == nil) != full || (said == 1) != full {
+			if said := strings.Count(log.String(), "checkpoints in memory"); (files.last == nil) != full || (said == 1) != full {
 				t.Errorf("a file is there: %v; said:\n%s", files.last != nil, log.String())
 			}
 			if list, err := os.ReadDir(dir); err != nil || len(list) != 0 {

@@ -38,7 +38,8 @@ type loggedPayloads struct {
 
 	// Only Raft's goroutine for the state machine uses these.
 	entry  *raft.Log // being applied; nil between entries
-	fields []span    // its large fields after the last match; nil: not listed yet
+	fields []span    // its large fields; nil: not listed yet
+	next   int       // the field after the last match
 	bytes  int       // of the payloads that were found in it
 
 	mu      sync.Mutex
@@ -63,7 +64,7 @@ func (p *Files) Begin(entry *raft.Log) { p.logged.entry = entry }
 func (p *Files) End() (bytes int) {
 	l := &p.logged
 	bytes = l.bytes
-	l.entry, l.fields, l.bytes = nil, nil, 0
+	l.entry, l.fields, l.next, l.bytes = nil, nil, 0, 0
 	return bytes
 }
 
@@ -114,14 +115,16 @@ func (l *loggedPayloads) keep(payload []byte) *loggedPayload {
 	return kept
 }
 
-// find returns the offset of a payload in the current entry. Payloads come in the entry's order.
+// find returns the offset of a payload in the current entry. Payloads mostly come in the entry's
+// order, so the search starts after the last match. But finishes and output are applied first.
 func (l *loggedPayloads) find(payload []byte) (offset int, found bool) {
 	if l.fields == nil {
 		l.fields = largeFields([]span{}, l.entry.Data, span{0, len(l.entry.Data)}, maxPayloadDepth)
 	}
-	for i, field := range l.fields {
-		if bytes.Equal(l.entry.Data[field.from:field.to], payload) {
-			l.fields = l.fields[i+1:]
+	for i := range l.fields {
+		at := (l.next + i) % len(l.fields)
+		if field := l.fields[at]; bytes.Equal(l.entry.Data[field.from:field.to], payload) {
+			l.next = at + 1
 			return field.from, true
 		}
 	}

@@ -12,6 +12,23 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// TestLoggedPayloadsInAnyOrder: a result is applied before the enqueue that precedes it in its entry.
+func TestLoggedPayloadsInAnyOrder(t *testing.T) {
+	payload, result := bytes.Repeat([]byte{1}, minLoggedBytes), bytes.Repeat([]byte{2}, minLoggedBytes)
+	batch := enqueueBatch(payload)
+	batch.Commands = append(batch.Commands, succeed(1, result))
+	data, err := proto.Marshal(batch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	logged := &loggedPayloads{entry: &raft.Log{Data: data}}
+	for _, value := range [][]byte{result, payload} {
+		if at, found := logged.find(value); !found || !bytes.HasPrefix(data[at:], value) {
+			t.Errorf("the value of %ds was not found", value[0])
+		}
+	}
+}
+
 // TestLoggedPayloadsMoveWhenDue: on a disk with ample space, they move after loggedFor.
 func TestLoggedPayloadsMoveWhenDue(t *testing.T) {
 	payload, segment := bytes.Repeat([]byte{7}, minLoggedBytes), filepath.Join(t.TempDir(), "segment")

@@ -4,7 +4,8 @@
 //	jobtable.go   all records by ID, in copy-on-write pages
 //	nameindex.go  the jobs of a queue or a user
 //	jobcode.go    the packed form of a record in a page, which never leaves the process
-//	payloads.go   payloads, in memory or in a PayloadStore
+//	blobs.go      numbered byte strings, in memory or in a PayloadStore
+//	values.go     payloads, results, output and checkpoints as such blobs
 //	jobrecord.go  the protobuf form of a record in a snapshot
 //	decode.go     the decoder of log entries
 //

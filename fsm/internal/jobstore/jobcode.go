@@ -128,7 +128,7 @@ func (w *recordWriter) appendName(name string) {
 	w.data = append(binary.AppendUvarint(w.data, uint64(maxPageNames+len(name))), name...)
 }
 
-// encode appends a record without the id and the payload of its job. It has no exclusions.
+// encode appends a record without the id, the payload and a kept result of its job. It has no exclusions.
 func (p *jobPage) encode(data []byte, r *Record) []byte {
 	j, start := r.Job, len(data)
 	w := recordWriter{page: p, data: append(data, make([]byte, recordHead)...)}
@@ -155,7 +155,11 @@ func (p *jobPage) encode(data []byte, r *Record) []byte {
 	w.number(hasFence, j.Fence)
 	w.name(hasWorker, j.Worker)
 	w.number(hasLane, uint64(j.Lane))
-	w.bytes(hasResult, j.Result)
+	if size := r.ResultBytes(); size >= leastStored {
+		w.number(hasResult, uint64(size))
+	} else {
+		w.bytes(hasResult, j.Result)
+	}
 	if j.Error != "" {
 		w.bytes(hasError, []byte(j.Error))
 	}
@@ -367,7 +371,12 @@ func (p *jobPage) decode(data []byte, into *Record, finish *logv1.FinishRecord) 
 	j.Fence = r.number(hasFence)
 	j.Worker = r.name(hasWorker)
 	j.Lane = uint32(r.number(hasLane))
-	j.Result = r.bytes(hasResult)
+	j.Result, into.keptResult = nil, 0
+	if size := r.number(hasResult); size >= leastStored {
+		into.keptResult = int32(size)
+	} else if size > 0 {
+		j.Result = r.skip(int(size))
+	}
 	j.Error = string(r.bytes(hasError))
 	j.RetryOf = r.number(hasRetryOf)
 	j.RetriedAs = r.number(hasRetriedAs)

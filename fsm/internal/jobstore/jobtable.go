@@ -36,13 +36,9 @@ type Table struct {
 	open       *segment                     // that segment; nil: not looked up yet
 	isCopy     bool
 
-	store    PayloadStore // nil: all payloads stay in memory
-	loose    int          // bytes of payloads that are not in the store
-	maxLoose int          // with more of them pages are packed, the oldest first
-	packed   uint64       // the pages before this one are
-	sweeping bool         // sweep has work, from page swept on
-	swept    uint64
-	fresh    freshPayloads
+	payloads  blobTable // by job ID
+	values    blobTable // see values.go
+	lastValue uint64
 }
 
 const recentPages = 64
@@ -57,7 +53,7 @@ type tableOwner struct{ _ byte }
 
 func NewTable(store PayloadStore) *Table {
 	return &Table{pages: new(btree.Map[uint64, *jobPage]), segments: new(btree.Map[uint64, *segment]), owner: new(tableOwner),
-		store: store, maxLoose: maxLoose}
+		payloads: newBlobTable(store), values: newBlobTable(store)}
 }
 
 // Copy returns a copy of the table. From now on both copy a page before they change it.
@@ -65,7 +61,8 @@ func (t *Table) Copy() *Table {
 	next := *t
 	next.pages, next.owner, next.scratch = t.pages.Copy(), new(tableOwner), nil
 	next.segments, next.isCopy = t.segments.Copy(), true
-	next.fresh = freshPayloads{}
+	t.payloads.separate(&next.payloads)
+	t.values.separate(&next.values)
 	t.owner = new(tableOwner)
 	return &next
 }
@@ -90,8 +87,7 @@ type jobPage struct {
 	baseMs        int64  // EnqueuedMs of its first job
 	placeLead     uint64 // Place - Id of that job
 	apart         []apartJob
-	loose         *[pageJobs][]byte // payloads in memory; nil: none
-	packed        []*packedPayloads // the others
+	results       *pageResults // nil: all are in the records
 }
 
 // apartJob is a job whose record is not in the data of its page: decoded, or encoded but long, so that
@@ -130,7 +126,7 @@ func (p *jobPage) putApart(job apartJob) {
 	p.apart = append(p.apart, job)
 }
 
-// Find returns the record of a job. Its payload may be missing: see Whole.
+// Find returns the record of a job. Its payload and result may be missing: see Whole.
 func (t *Table) Find(id uint64) (*Record, bool) { return t.Look(id, nil) }
 
 // FindActive is Find for a job that is not final.
@@ -215,18 +211,7 @@ func (t *Table) Kind(id uint64) string {
 	return p.kindOf(p.data[p.at[slot]:])
 }
 
-// Whole fills in the payload of a record that was found, and returns its job.
-func (t *Table) Whole(r *Record) *logv1.Job {
-	if len(r.Job.Payload) != r.Payload { // then the record was decoded for the caller, who may change it
-		if r.Job.Payload = t.fresh.find(r.Job.Id, r.Payload); r.Job.Payload == nil {
-			page, slot := placeOf(r.Job.Id)
-			r.Job.Payload = t.on(page).payload(slot)
-		}
-	}
-	return r.Job
-}
-
-// KeepsDecoded: the table keeps r itself, not an encoded copy.
+// KeepsDecoded reports whether the table may keep r itself, not an encoded copy.
 func KeepsDecoded(r *Record) bool {
 	return r.Job.State == logv1.State_STATE_RUNNING || len(r.Exclusions) > 0
 }
@@ -246,13 +231,15 @@ func (t *Table) Set(r *Record) {
 			t.complete(t.filling)
 			t.filling = page
 		}
-		t.keepPayload(p, r.Job.Id, r.Job.Payload)
+		t.payloads.put(r.Job.Id, r.Job.Payload)
 		t.index(r)
 	}
 	t.clear(p, slot)
+	if r.keptResult == 0 {
+		t.setResult(p, slot, r.Job.Result)
+	}
 	if KeepsDecoded(r) {
-		t.Whole(r)
-		p.putApart(apartJob{slot: slot, rec: r})
+		p.putApart(apartJob{slot: slot, rec: t.share(r)})
 	} else {
 		t.write(p, slot, r, expected)
 	}
@@ -266,35 +253,21 @@ func (t *Table) Set(r *Record) {
 	p.tidy()
 }
 
-// complete frees the room that a page has for more jobs. It also packs the oldest payloads: jobs that
-// wait only for a moment are claimed before it is their turn.
+// complete frees the room that a page has for more jobs.
 func (t *Table) complete(page uint64) {
 	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/8 {
 		t.own(page).fit(0)
 	}
-	for t.loose > t.maxLoose && t.store != nil && t.packed <= page {
-		if p := t.on(t.packed); p.loose != nil && !t.pack(t.own(t.packed)) {
-			return
-		}
-		t.packed = t.nextPage(t.packed)
-	}
-}
-
-// nextPage finds the page after one. If there is none yet, it may be the next number.
-func (t *Table) nextPage(page uint64) (next uint64) {
-	next = page + 1
-	t.pages.Ascend(next, func(found uint64, _ *jobPage) bool {
-		next = found
-		return false
-	})
-	return next
 }
 
 // Drop deletes a job that is in the table.
 func (t *Table) Drop(r *Record) {
 	page, slot := placeOf(r.Job.Id)
 	p := t.own(page)
-	t.dropPayload(p, slot)
+	if r.Payload > 0 {
+		t.payloads.drop(r.Job.Id)
+	}
+	t.setResult(p, slot, nil)
 	t.clear(p, slot)
 	t.unindex(r.Job.Id)
 	if p.active|p.final == 0 {
@@ -308,7 +281,7 @@ func (t *Table) Drop(r *Record) {
 // DropValues removes the payload and the result of a final job, and returns its new record.
 func (t *Table) DropValues(old *Record) *Record {
 	rec := old.Edit()
-	rec.Payload, rec.Job.Payload, rec.Job.Result, rec.Job.ValuesDropped = 0, nil, nil, true
+	rec.Payload, rec.Job.Payload, rec.keptResult, rec.Job.Result, rec.Job.ValuesDropped = 0, nil, 0, nil, true
 	t.ReplacePayload(rec.Job.Id, nil)
 	t.Set(rec)
 	return rec
@@ -330,9 +303,9 @@ func (p *jobPage) copyFor(owner *tableOwner) *jobPage {
 	next := *p
 	next.owner, next.apart = owner, slices.Clone(p.apart)
 	next.data, next.names = slices.Clip(p.data), slices.Clip(p.names) // so that append copies them
-	if p.loose != nil {
-		loose := *p.loose
-		next.loose = &loose
+	if p.results != nil {
+		results := *p.results
+		next.results = &results
 	}
 	return &next
 }
@@ -420,23 +393,29 @@ func eachBit(set uint64) iter.Seq[int] {
 }
 
 // Scan visits either the final jobs or the others, in the order of their ids. A record is valid only
-// during the visit, and has its payload only if the caller asks for it.
-func (t *Table) Scan(final, payload bool, visit func(id uint64, r *Record) bool) {
+// during the visit, and is sure to have its payload and result only if whole is true.
+func (t *Table) Scan(final, whole bool, visit func(id uint64, r *Record) bool) {
 	room := NewRecord()
-	var payloads pagePayloads
+	var payloads pageReader
+	var buffer []byte
 	t.pages.Scan(func(page uint64, p *jobPage) bool {
 		which := p.active
 		if final {
 			which = p.final
 		}
-		if payload && which != 0 {
-			payloads.read(p, p.packed)
+		if whole && which != 0 {
+			payloads.read(t.payloads.on(page), which)
 		}
 		for slot := range eachBit(which) {
 			id := page*pageJobs + uint64(slot)
 			r := p.read(id, slot, room)
-			if payload && len(r.Job.Payload) != r.Payload {
+			if whole && len(r.Job.Payload) != r.Payload {
+				r = r.changeable()
 				r.Job.Payload = payloads.of[slot]
+			}
+			if whole && r.keptResult > 0 {
+				r = r.changeable()
+				r.Job.Result = t.Bytes(p.result(slot), &buffer)
 			}
 			if !visit(id, r) {
 				return false

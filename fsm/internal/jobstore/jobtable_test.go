@@ -91,7 +91,7 @@ func drawValue(rng *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Valu
 		return protoreflect.ValueOfString(text)
 	case protoreflect.BytesKind:
 		if rng.IntN(8) == 0 {
-			return protoreflect.ValueOfBytes(make([]byte, 2000))
+			return protoreflect.ValueOfBytes(bytes.Repeat([]byte{byte(number)}, []int{leastStored - 1, leastStored, 2000, leastLarge}[rng.IntN(4)]))
 		}
 		return protoreflect.ValueOfBytes([]byte(text))
 	case protoreflect.BoolKind:
@@ -150,6 +150,8 @@ func (d *drawnJobs) step() {
 			d.jobs.ReplacePayload(r.GetJob().GetId(), r.GetJob().GetPayload())
 		}
 		d.set(r)
+	case n == 8:
+		d.edit(ids[d.rng.IntN(len(ids))])
 	default:
 		for range min(len(ids), 1+d.rng.IntN(8)) {
 			id := ids[d.rng.IntN(len(ids))]
@@ -160,6 +162,20 @@ func (d *drawnJobs) step() {
 		}
 	}
 	d.jobs.Sweep()
+}
+
+// edit stores a record that lacks its payload and result, or drops these.
+func (d *drawnJobs) edit(id uint64) {
+	old, _ := d.jobs.Find(id)
+	want := proto.CloneOf(d.want[id])
+	if d.want[id] = want; IsFinal(old.Job.State) && d.rng.IntN(2) == 0 {
+		want.Job.Payload, want.Job.Result, want.Job.ValuesDropped = nil, nil, true
+		d.jobs.DropValues(old)
+		return
+	}
+	rec := old.Edit()
+	rec.Job.RetriedAs, want.Job.RetriedAs = d.last, d.last
+	d.jobs.Set(rec)
 }
 
 func (d *drawnJobs) set(want *logv1.JobRecord) {
@@ -204,7 +220,7 @@ func (d *drawnJobs) check(jobs *Table, want map[uint64]*logv1.JobRecord) {
 	}
 	for id, r := range want {
 		rec, ok := jobs.Find(id)
-		if !ok || !proto.Equal(jobs.Whole(rec), r.GetJob()) || jobs.Kind(id) != r.GetJob().GetKind() {
+		if !ok || rec.ResultBytes() != int64(len(r.GetJob().GetResult())) || !proto.Equal(jobs.Whole(rec), r.GetJob()) || jobs.Kind(id) != r.GetJob().GetKind() {
 			d.t.Fatalf("job %d is not found as it was stored", id)
 		}
 		if want := JobBytes(r.GetJob()) + int64(len(r.GetSteps())) + ErrorBytes(r.GetErrors().GetList()); rec.Size() != want {
@@ -219,7 +235,7 @@ func TestJobTable(t *testing.T) {
 	for _, seed := range testenv.Seeds(t, 8) {
 		store := &heapStore{}
 		d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(seed, 0)), jobs: NewTable(store), want: map[uint64]*logv1.JobRecord{}}
-		d.jobs.maxLoose = int(seed%3) * 10_000
+		d.jobs.payloads.maxLoose, d.jobs.values.maxLoose = int(seed%3)*10_000, int(seed%3)*10_000
 		type copied struct {
 			jobs *Table
 			want map[uint64]*logv1.JobRecord
@@ -240,67 +256,106 @@ func TestJobTable(t *testing.T) {
 			rec, _ := d.jobs.Find(id)
 			d.jobs.Drop(rec)
 		}
-		if d.jobs.Len() != 0 || d.jobs.pages.Len() != 0 || d.jobs.loose != 0 {
-			t.Errorf("of no jobs %d pages and %d bytes of payloads are left", d.jobs.pages.Len(), d.jobs.loose)
+		if d.jobs.Len() != 0 || d.jobs.pages.Len() != 0 {
+			t.Errorf("of no jobs %d pages are left", d.jobs.pages.Len())
+		}
+		for _, b := range []*blobTable{&d.jobs.payloads, &d.jobs.values} {
+			if b.pages.Len()+b.loosePages.Len()+b.loose != 0 {
+				t.Errorf("of no jobs %d pages of blobs and %d loose bytes are left", b.pages.Len(), b.loose)
+			}
 		}
 	}
 }
 
-// TestSparsePayloads: a few jobs that stay do not hold the room of all those that came with them.
+// TestSparsePayloads: a few payloads and values that stay do not hold the room of all those that came with them, also
+// if only payloads were dropped.
 func TestSparsePayloads(t *testing.T) {
 	jobs := NewTable(&heapStore{})
-	jobs.maxLoose = 0
+	jobs.payloads.maxLoose, jobs.values.maxLoose = 0, 0
+	values := map[byte]Value{}
 	for id := uint64(1); id <= 50*pageJobs; id++ {
-		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 500)}, Payload: 500})
+		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: bytes.Repeat([]byte{byte(id)}, 500)}, Payload: 500})
+		if id%pageJobs == 0 {
+			values[byte(id/pageJobs)] = jobs.Keep(ValueOf(bytes.Repeat([]byte{byte(id / pageJobs)}, leastLarge)))
+		}
 	}
 	for id := uint64(1); id <= 50*pageJobs; id++ {
 		if rec, _ := jobs.Find(id); id%pageJobs != 7 {
 			jobs.Drop(rec)
 		}
 	}
-	if !jobs.sweeping {
-		t.Fatal("no place is sparse")
-	}
-	for jobs.sweeping {
+	for range 10 {
 		jobs.Sweep()
 	}
 	sparse := map[*heapRoom]bool{}
-	jobs.pages.Scan(func(_ uint64, p *jobPage) bool {
-		for _, packed := range p.packed {
-			if packed.Sparse() {
-				sparse[packed.StoredPayloads.(heapPiece).room] = true
+	for _, b := range []*blobTable{&jobs.payloads, &jobs.values} {
+		for _, p := range b.pages.Values() {
+			for _, k := range p.packs {
+				if k.Sparse() {
+					sparse[k.StoredPayloads.(heapPiece).room] = true
+				}
 			}
 		}
-		return true
-	})
+	}
 	if len(sparse) > 1 { // one became full while payloads were moved to it
 		t.Errorf("%d sparse places are still used", len(sparse))
 	}
 	jobs.Scan(false, true, func(id uint64, r *Record) bool {
-		if len(r.Job.Payload) != 500 {
+		if bytes.Count(r.Job.Payload, []byte{byte(id)}) != 500 {
 			t.Errorf("job %d has lost its payload", id)
 		}
 		return true
 	})
+	for fill, v := range values {
+		if bytes.Count(jobs.Bytes(v, nil), []byte{fill}) != leastLarge {
+			t.Errorf("value %d has changed", fill)
+		}
+	}
+}
+
+// TestRestoredPayloadsArePacked: a snapshot has the final jobs after the others, which is not the order of their IDs.
+func TestRestoredPayloadsArePacked(t *testing.T) {
+	jobs := NewTable(&heapStore{})
+	jobs.payloads.maxLoose = 10_000
+	for i, state := range []logv1.State{pending, cancelled} {
+		for id := uint64(1 + i); id <= 50*pageJobs; id += 2 {
+			jobs.Set(&Record{Job: &logv1.Job{Id: id, State: state, Payload: make([]byte, 100)}, Payload: 100})
+		}
+	}
+	if jobs.payloads.loose > 20_000 {
+		t.Errorf("%d bytes are in memory", jobs.payloads.loose)
+	}
+}
+
+// TestRetryingJobsHoldNoPayload: their records are decoded and shared, and reading one does not change it.
+func TestRetryingJobsHoldNoPayload(t *testing.T) {
+	jobs := NewTable(&heapStore{})
+	jobs.Set(&Record{Job: &logv1.Job{Id: 1, State: pending, Payload: make([]byte, leastLarge)}, Payload: leastLarge,
+		Exclusions: []*logv1.ExclusionRecord{{Worker: "w"}}})
+	rec, _ := jobs.Find(1)
+	jobs.Scan(false, true, func(uint64, *Record) bool { return true })
+	if whole := jobs.Whole(rec); len(whole.Payload) != leastLarge || rec.Job.Payload != nil {
+		t.Errorf("%d bytes were read, and the record holds %d", len(whole.Payload), len(rec.Job.Payload))
+	}
 }
 
 // TestReplacedPayloadsAreFreed: a job that is debounced again and again holds the room of one payload.
 func TestReplacedPayloadsAreFreed(t *testing.T) {
 	jobs := NewTable(&heapStore{})
-	jobs.maxLoose = 0
+	jobs.payloads.maxLoose = 0
 	jobs.Set(&Record{Job: &logv1.Job{Id: 1, State: pending}})
 	for range 100 {
 		jobs.ReplacePayload(1, make([]byte, leastLarge))
 	}
-	if pieces := len(jobs.on(0).packed); pieces != 1 || jobs.loose != 0 {
-		t.Errorf("%d pieces are stored, and %d bytes are in memory", pieces, jobs.loose)
+	if pieces := len(jobs.payloads.on(0).packs); pieces != 1 || jobs.payloads.loose != 0 {
+		t.Errorf("%d pieces are stored, and %d bytes are in memory", pieces, jobs.payloads.loose)
 	}
 }
 
 // TestFreshPayloads: the newest large payloads are not read back, and an outdated one is never returned.
 func TestFreshPayloads(t *testing.T) {
 	jobs := NewTable(&heapStore{})
-	jobs.maxLoose = 3 * leastLarge
+	jobs.payloads.maxLoose = 3 * leastLarge
 	set := func(id uint64, payload []byte) {
 		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: payload}, Payload: len(payload)})
 	}
@@ -350,12 +405,12 @@ func TestBorrowedPayloads(t *testing.T) {
 // TestOldestPayloadsArePacked: the newest stay in memory, as their jobs are often claimed at once.
 func TestOldestPayloadsArePacked(t *testing.T) {
 	jobs := NewTable(&heapStore{})
-	jobs.maxLoose = 10 * pageJobs * 100
+	jobs.payloads.maxLoose = 10 * pageJobs * 100
 	for id := uint64(1); id <= 50*pageJobs; id++ {
 		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 100)}, Payload: 100})
 	}
 	for page := range uint64(50) {
-		if loose := jobs.on(page).loose != nil; loose != (page >= 40) {
+		if loose := jobs.payloads.on(page).loose != nil; loose != (page >= 40) {
 			t.Errorf("page %d of 50 is in memory: %v", page, loose)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // Record is a job as it is used. Once it is stored, neither it nor what it points to is ever changed.
 type Record struct {
-	Job        *logv1.Job // perhaps without its payload: see Table.Whole
+	Job        *logv1.Job // perhaps without its payload and result: see Table.Whole
 	Payload    int        // bytes of the payload
 	Exclusions []*logv1.ExclusionRecord
 	Finish     *logv1.FinishRecord // how its last claim was finished; nil: it was not
@@ -18,6 +18,9 @@ type Record struct {
 	// A pointer, as few jobs have any: a job is copied at each step of its life.
 	Earlier *[]*logv1.FinishRecord
 	Errors  *logv1.AttemptErrors // nil unless a failed attempt was retried
+
+	keptResult int32 // the size of the result, if the table keeps it as a value and it is unchanged
+	shared     bool  // the table's own record, without its payload; readers may have it too
 }
 
 // Before are the earlier finishes.
@@ -110,11 +113,12 @@ func LabelBytes(labels []*logv1.Label) (n int64) {
 
 // Size is what the record counts in the bytes of the state.
 func (r *Record) Size() int64 {
-	return JobBytes(r.Job) - int64(len(r.Job.Payload)) + int64(r.Payload) + int64(len(r.Steps)) + ErrorBytes(r.Errors.GetList())
+	missing := int64(r.Payload-len(r.Job.Payload)-len(r.Job.Result)) + r.ResultBytes()
+	return JobBytes(r.Job) + missing + int64(len(r.Steps)) + ErrorBytes(r.Errors.GetList())
 }
 
-// ResultBytes is the size of the job's result.
-func (r *Record) ResultBytes() int64 { return int64(len(r.Job.Result)) }
+// ResultBytes is the size of the job's result, even if the record lacks it.
+func (r *Record) ResultBytes() int64 { return max(int64(r.keptResult), int64(len(r.Job.Result))) }
 
 // ErrorBytes is what the errors of attempts count in the bytes of the state.
 func ErrorBytes(list []*logv1.AttemptError) (n int64) {
@@ -171,7 +175,7 @@ func (r *Record) Edit() *Record {
 func (r *Record) become(old *Record) {
 	CopyJob(r.Job, old.Job)
 	r.Payload, r.Exclusions, r.Finish, r.Steps, r.Earlier = old.Payload, old.Exclusions, old.Finish, old.Steps, old.Earlier
-	r.Errors = old.Errors
+	r.Errors, r.keptResult = old.Errors, old.keptResult
 }
 
 // FinishedRecord is an edit with the record of its finish.

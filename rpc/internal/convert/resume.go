@@ -32,8 +32,9 @@ func SuspensionAnswer(s *logv1.Suspension) *v1.Suspension {
 	return &v1.Suspension{Signal: s.GetSignal(), SinceMs: s.GetSinceMs(), OtherSignals: s.GetOtherSignals(), Sleep: s.GetSleep()}
 }
 
-// CheckpointAnswer shows a checkpoint. The value shares the record's memory and must not be changed.
-func CheckpointAnswer(c *logv1.CheckpointRecord, withValue bool) *v1.JobCheckpoint {
+// CheckpointAnswer shows a checkpoint without its value and output.
+func CheckpointAnswer(listed fsm.ListedCheckpoint) *v1.JobCheckpoint {
+	c := listed.Record
 	out := &v1.JobCheckpoint{Type: v1.CheckpointType(c.GetType()), Name: c.GetName(), SavedMs: c.GetSavedMs(), Job: c.GetJob(),
 		Attempt: c.GetAttempt(), DurationMs: c.GetDurationMs(), Child: c.GetChild(), TimedOut: c.GetTimedOut(), By: c.GetBy(),
 		Number: c.GetNumber(), Order: c.GetOrder(), After: c.GetAfter(), Parent: c.GetParent(), IdleMs: c.GetIdleMs(), Echoed: c.GetEchoed(),
@@ -42,8 +43,6 @@ func CheckpointAnswer(c *logv1.CheckpointRecord, withValue bool) *v1.JobCheckpoi
 		out.Kind = string(c.GetValue())
 		return out
 	}
-	if out.SizeBytes = uint32(len(c.GetValue())); withValue {
-		out.Value, out.Output = c.GetValue(), c.GetOutput()
-	}
+	out.SizeBytes = uint32(listed.ValueBytes)
 	return out
 }
