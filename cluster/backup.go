@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,9 +43,15 @@ type BackupStatus struct {
 	// LastSuccess is the zero time before the first one since the process began, if there is none from before.
 	LastSuccess time.Time
 	Failures    uint64
+	// Problem gives the cause and a remedy if the last backup failed, or if the disk has space for fewer
+	// than BackupConfig.Keep. Otherwise it is empty.
+	Problem string
 }
 
 type backups struct {
+	// tight is signaled while the node's disk is short of ample space.
+	tight chan struct{}
+
 	mu     sync.Mutex
 	status BackupStatus
 }
@@ -68,37 +75,73 @@ func (n *Node) keepBackups() {
 	}
 	wait := time.Duration(0)
 	if newest, ok := n.newestBackup(); ok {
-		n.backups.status.LastSuccess = newest
+		n.updateBackups(func(s *BackupStatus) { s.LastSuccess = newest })
 		wait = min(c.Every, max(0, time.Until(newest.Add(c.Every))))
 	}
-	timer := time.NewTimer(wait)
+	timer, review := time.NewTimer(wait), time.NewTicker(backupRetry)
 	defer timer.Stop()
+	defer review.Stop()
+	tight := n.backups.tight
+	var failure error // of the last attempt
 	for {
 		select {
-		case <-timer.C:
 		case <-n.life.Done():
 			return
+		case <-review.C:
+			tight = n.backups.tight
+		case <-tight:
+			if n.makeBackupRoom(0) != nil { // The next backup runs into the same error, and reports it.
+				tight = nil // Nothing more can be deleted now.
+			}
+		case <-timer.C:
+			tight = n.backups.tight
+			// An archive would lack what is already committed, or would hide the one to restore.
+			if n.machine.applied() == 0 || !n.CaughtUp() || n.AwaitsRestore() {
+				timer.Reset(min(c.Every, backupLook))
+				continue
+			}
+			if failure = n.attemptBackup(); failure != nil {
+				timer.Reset(min(c.Every, backupRetry))
+			} else {
+				timer.Reset(c.Every)
+			}
 		}
-		// An archive would lack what is already committed, or would hide the one to restore.
-		if n.machine.applied() == 0 || !n.CaughtUp() || n.AwaitsRestore() {
-			timer.Reset(min(c.Every, backupLook))
-			continue
-		}
-		path, err := n.backUp()
-		n.backups.mu.Lock()
-		if err != nil {
-			n.backups.status.Failures++
-			timer.Reset(min(c.Every, backupRetry))
-		} else {
-			n.backups.status.LastSuccess = time.Now()
-			timer.Reset(c.Every)
-		}
-		n.backups.mu.Unlock()
-		if err != nil {
-			n.log.Error("backup failed", "directory", c.Dir, "error", err)
-		} else {
-			n.log.Info("backup written", "file", path)
-		}
+		n.reviewBackups(failure)
+	}
+}
+
+func (n *Node) updateBackups(change func(*BackupStatus)) {
+	n.backups.mu.Lock()
+	defer n.backups.mu.Unlock()
+	change(&n.backups.status)
+}
+
+// attemptBackup is backUp, with the outcome logged and counted.
+func (n *Node) attemptBackup() error {
+	path, err := n.backUp()
+	switch {
+	case err == nil:
+		n.updateBackups(func(s *BackupStatus) { s.LastSuccess = time.Now() })
+		n.log.Info("backup written", "file", path)
+	case n.life.Err() == nil:
+		n.updateBackups(func(s *BackupStatus) { s.Failures++ })
+		n.log.Error("backup failed", "directory", n.config.Backup.Dir, "error", err)
+	}
+	return err
+}
+
+// reviewBackups updates BackupStatus.Problem. failure is the error of the last attempt, or nil.
+func (n *Node) reviewBackups(failure error) {
+	const failed = "the last backup failed: "
+	var problem, before string
+	if failure != nil {
+		problem = failed + failure.Error()
+	} else {
+		problem = n.backupShortfall()
+	}
+	n.updateBackups(func(s *BackupStatus) { before, s.Problem = s.Problem, problem })
+	if failure == nil && problem != "" && (before == "" || strings.HasPrefix(before, failed)) {
+		n.log.Warn("cannot keep all backups", "reason", problem)
 	}
 }
 
@@ -106,6 +149,13 @@ func (n *Node) keepBackups() {
 func (n *Node) backUp() (path string, err error) {
 	c := n.config.Backup
 	if err := durable.MkdirAll(c.Dir, 0o700); err != nil {
+		return "", err
+	}
+	temporary := ".fairlane-backup-" + n.id + ".new"
+	if err := removeBackup(c.Dir, temporary); err != nil { // A crash may have left it.
+		return "", err
+	}
+	if err := n.makeBackupRoom(n.measureBackupSpace().next); err != nil {
 		return "", err
 	}
 	var now Captured
@@ -116,12 +166,12 @@ func (n *Node) backUp() (path string, err error) {
 	}
 	now = captured(n.machine.state, n.machine.state.Snapshot())
 	n.machine.mu.Unlock()
-	file, err := os.OpenFile(filepath.Join(c.Dir, ".fairlane-backup-"+n.id+".new"), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	file, err := os.OpenFile(filepath.Join(c.Dir, temporary), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", err
 	}
 	defer os.Remove(file.Name()) // after the rename there is none
-	_, err = n.WriteArchive(file, now, c.Version)
+	_, err = n.WriteArchive(&backupWriter{node: n, file: file}, now, c.Version)
 	if err != nil {
 		return "", errors.Join(err, file.Close())
 	}
@@ -129,23 +179,30 @@ func (n *Node) backUp() (path string, err error) {
 	if err := durable.Rename(file, path); err != nil {
 		return "", err
 	}
-	return path, n.removeOldBackups()
+	return path, n.removeOldBackups(filepath.Base(path))
 }
 
-// removeOldBackups deletes the oldest archives of this node beyond those that are kept. Those of nodes that
+// ownBackups returns the names of the archives that this node may delete, the oldest first. Those of nodes that
 // are no longer in the cluster count as this node's: otherwise they would stay for ever.
-func (n *Node) removeOldBackups() error {
+func (n *Node) ownBackups() ([]string, error) {
 	id, _ := n.Cluster()
 	members := n.servers()
-	names, err := n.backupsOf(func(h archive.Header) bool {
+	return n.backupsOf(func(h archive.Header) bool {
 		member := slices.ContainsFunc(members, func(s raft.Server) bool { return string(s.ID) == h.NodeID })
 		return h.NodeID == n.id || h.ClusterID == id && id != "" && len(members) > 0 && !member
 	})
+}
+
+// removeOldBackups deletes the oldest archives of this node beyond those that are kept. The one just
+// written stays, even if its name is not the last because the clock was set back.
+func (n *Node) removeOldBackups(written string) error {
+	names, err := n.ownBackups()
 	if err != nil {
 		return err
 	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == written })
 	dir := n.config.Backup.Dir
-	old := names[:max(0, len(names)-n.config.Backup.Keep)]
+	old := names[:max(0, len(names)-max(0, n.config.Backup.Keep-1))]
 	half, err := namesLike(dir, backupTemporary)
 	for _, name := range half {
 		if info, err := os.Stat(filepath.Join(dir, name)); err == nil && time.Since(info.ModTime()) > backupAbandoned {
@@ -153,11 +210,17 @@ func (n *Node) removeOldBackups() error {
 		}
 	}
 	for _, name := range old {
-		if e := os.Remove(filepath.Join(dir, name)); !errors.Is(e, fs.ErrNotExist) { // another node may have been quicker
-			err = errors.Join(err, e)
-		}
+		err = errors.Join(err, removeBackup(dir, name))
 	}
 	return err
+}
+
+// removeBackup accepts a missing file: another node may have been quicker.
+func removeBackup(dir, name string) error {
+	if err := os.Remove(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // backupsOf gives the names of the archives whose header is wanted, the oldest first. Files that are no archives are left out.

@@ -531,7 +531,7 @@ func TestBackupFails(t *testing.T) {
 	})
 	w.until("two failures", func() bool {
 		status, _ := w.leader().Backups()
-		return status.Failures >= 2 && status.LastSuccess.IsZero()
+		return status.Failures >= 2 && status.LastSuccess.IsZero() && strings.Contains(status.Problem, file)
 	})
 	w.propose(w.leader(), enqueueIn(1))
 }

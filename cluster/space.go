@@ -45,7 +45,11 @@ func (s *byteSignal) add(bytes int) {
 // manageSpace puts the log, the snapshots and the payload files under one manager. It is called
 // before raft starts.
 func (n *Node) manageSpace() {
-	n.space = space.New(n.stores.Files())
+	files := n.stores.Files()
+	if freeIn := n.config.freeIn; freeIn != nil {
+		files.FreeIn, files.Free = freeIn, func() (uint64, uint64, bool) { return freeIn(files.Dir) }
+	}
+	n.space, n.backups.tight = space.New(files), make(chan struct{}, 1)
 	n.stores.Snapshots.SnapshotStore = n.space.Snapshots(n.stores.Snapshots.SnapshotStore)
 	n.machine.payloads.Attach(n.space.HasRoom, n.stores.Locate)
 }
@@ -69,6 +73,9 @@ func (n *Node) watchSpace() {
 			n.log.Warn("could not free disk space", "error", err)
 		}
 		n.machine.payloads.Allow(verdict.Ample)
+		if !verdict.Ample {
+			poke(n.backups.tight)
+		}
 		if verdict.Shortage == "" {
 			if err := n.machine.payloads.Check(); err != nil {
 				verdict.Shortage = n.config.DataDir + " does not accept payload files: " + err.Error()

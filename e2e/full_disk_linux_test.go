@@ -91,6 +91,46 @@ func TestSmallDisk(t *testing.T) {
 	}
 }
 
+// TestBackupsOnSmallDisk: automatic backups on the data disk never make the node refuse a job. They
+// give way when the state grows, except for the last one, and the log says what to do.
+func TestBackupsOnSmallDisk(t *testing.T) {
+	testenv.Long(t)
+	d := prepareSmallDisks(t, harness.Options{Nodes: 1, LogStore: "raft-wal", Plain: true})
+	n := d.Nodes[0]
+	dir := filepath.Join(dataDir(n), "backups")
+	d.start("ext4", "FAIRLANE_BACKUP_DIR="+dir, "FAIRLANE_BACKUP_EVERY=100ms", "FAIRLANE_BACKUP_KEEP=40")
+	backups := func() []string {
+		paths, _ := filepath.Glob(filepath.Join(dir, "*.archive"))
+		return paths
+	}
+	enqueue := func(jobs int) {
+		for range jobs {
+			if d.enqueue(d.newJob(1_000_000)); d.refusals.Load() > 0 {
+				t.Fatal(*d.refusal.Load())
+			}
+		}
+	}
+	enqueue(15)
+	written := strings.Count(n.Log(), "backup written")
+	d.await("more backups than the disk holds", func() bool {
+		log := n.Log()
+		return strings.Count(log, "backup written") > written+40 || strings.Contains(log, "backup failed")
+	})
+	if kept := len(backups()); kept < 2 || !strings.Contains(n.Log(), "lower --backup-keep") {
+		t.Errorf("%d backups are kept, or the log does not say why there are not more", kept)
+	}
+	enqueue(60)
+	d.await("all backups but one to give way", func() bool {
+		return len(backups()) == 1 && strings.Contains(n.Log(), "too small for a new backup")
+	})
+	enqueue(1)
+	binary, err := harness.PlainBinary()
+	d.must(err)
+	if out, err := exec.Command(binary, "snapshot", "inspect", backups()[0]).CombinedOutput(); err != nil {
+		t.Errorf("the last backup: %v: %s", err, out)
+	}
+}
+
 // smallDisks is a cluster with authentication whose nodes each have a small file system.
 type smallDisks struct {
 	*harness.Cluster
@@ -111,11 +151,21 @@ type smallDisks struct {
 func dataDir(n *harness.Node) string { return filepath.Join(n.Dir, "data") }
 
 func startSmallDisks(t *testing.T, fileSystem, store string) *smallDisks {
-	d := &smallDisks{Cluster: harness.Prepare(t, harness.Options{LogStore: store, Plain: true}), t: t, acknowledged: map[uint64]string{}, ran: map[uint64]string{}}
+	d := prepareSmallDisks(t, harness.Options{LogStore: store, Plain: true})
+	d.start(fileSystem)
+	return d
+}
+
+func prepareSmallDisks(t *testing.T, o harness.Options) *smallDisks {
+	return &smallDisks{Cluster: harness.Prepare(t, o), t: t, acknowledged: map[uint64]string{}, ran: map[uint64]string{}}
+}
+
+func (d *smallDisks) start(fileSystem string, env ...string) {
+	t := d.t
 	for _, n := range d.Nodes {
 		mountSmallDisk(t, fileSystem, dataDir(n))
 		t.Cleanup(n.Kill) // before its disk is unmounted
-		d.must(n.Start())
+		d.must(n.Start(env...))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), diskPatience)
 	defer cancel()
@@ -123,7 +173,6 @@ func startSmallDisks(t *testing.T, fileSystem, store string) *smallDisks {
 	d.must(d.Secure(ctx))
 	d.large = d.newJob(512 << 10)
 	d.largeID = d.enqueue(d.large)
-	return d
 }
 
 func mountSmallDisk(t *testing.T, fileSystem, dir string) {

@@ -23,6 +23,7 @@ func (s *Stores) Files() space.Files {
 		Dir: s.dir, SnapshotDir: s.Snapshots.dir, LogPath: s.logPath, Log: s.Log,
 		Unused:  s.Disk.segmentRoom.Load,
 		Free:    func() (uint64, uint64, bool) { return hookRoom(s.dir) },
+		FreeIn:  hookRoom,
 		Reserve: s.Disk.reserveBytes, ReleaseReserve: s.Disk.giveUpReserve,
 	}
 	if files.Bolt = s.bolt != nil; files.Bolt {

@@ -15,6 +15,7 @@ tests:
       - { series: 'fairlane_clock_offset_seconds{job="a", instance="n1"}', values: 0.2x40 }
       - { series: 'fairlane_backup_last_success_timestamp_seconds{job="a", instance="n1"}', values: 0x40 }
       - { series: 'fairlane_backup_interval_seconds{job="a", instance="n1"}', values: 3600x40 }
+      - { series: 'fairlane_backup_problem{job="a", instance="n1"}', values: 0x20 1x5 0x15 }
       - { series: 'fairlane_schedule_overdue_seconds{job="a", instance="n1"}', values: 0x40 }
       - { series: 'fairlane_schedule_overdue_seconds{job="a", instance="n2"}', values: 90x40 }
       - { series: 'fairlane_schedule_ticks_total{job="a", instance="n1", reason="refused"}', values: 0x40 }
@@ -46,6 +47,7 @@ tests:
       - { series: 'fairlane_clock_offset_seconds{job="a", instance="n1"}', values: -3x40 }
       - { series: 'fairlane_backup_last_success_timestamp_seconds{job="a", instance="n1"}', values: 0x40 }
       - { series: 'fairlane_backup_interval_seconds{job="a", instance="n1"}', values: 60x40 }
+      - { series: 'fairlane_backup_problem{job="a", instance="n1"}', values: 1x40 }
       - { series: 'fairlane_schedule_overdue_seconds{job="a", instance="n1"}', values: 90x40 }
       - { series: 'fairlane_schedule_overdue_seconds{job="a", instance="n2"}', values: 90x40 }
       - { series: 'fairlane_schedule_ticks_total{job="a", instance="n1", reason="refused"}', values: 0+1x40 }
@@ -59,6 +61,7 @@ tests:
           - { labels: '{alertname="FairlaneDiskSlow", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneClockSkewed", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneBackupOverdue", severity="warning", job="a"}', value: 1 }
+          - { labels: '{alertname="FairlaneBackupProblem", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneScheduleOverdue", severity="critical", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneScheduleRefused", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneFileDescriptorsLow", severity="warning", job="a"}', value: 1 }

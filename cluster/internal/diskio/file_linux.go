@@ -55,6 +55,12 @@ func Allocated(info fs.FileInfo) int64 {
 	return info.Size()
 }
 
+// SameDevice reports whether two paths exist and are on one file system.
+func SameDevice(a, b string) bool {
+	var first, second syscall.Stat_t
+	return syscall.Stat(a, &first) == nil && syscall.Stat(b, &second) == nil && first.Dev == second.Dev
+}
+
 // Evict drops a part of a file from the page cache, so that the next read comes from the disk. Pages
 // that are not written yet, or are only partly in the range, stay.
 func Evict(file *os.File, offset, size int64) {

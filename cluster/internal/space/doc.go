@@ -16,5 +16,6 @@
 //  4. When the next append might not fit, it rejects the append before the log store sees it. Raft
 //     retries, so the node continues as soon as there is space.
 //
-// Snapshots and payload files always leave the log the space for its next appends.
+// Snapshots and payload files always leave the log the space for its next appends. Automatic
+// backups give way before the first step (backups.go).
 package space

@@ -36,6 +36,8 @@ type Files struct {
 	Unused func() int64
 	// Free returns the free and total bytes of the disk, if the system reports them.
 	Free func() (free, total uint64, known bool)
+	// FreeIn is Free for the disk of any directory.
+	FreeIn func(dir string) (free, total uint64, known bool)
 	// Reserve returns the size of the reserve file, and ReleaseReserve deletes it.
 	Reserve        func() int64
 	ReleaseReserve func() bool

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -263,4 +264,28 @@ type zeros struct{}
 func (zeros) Read(data []byte) (int, error) {
 	clear(data)
 	return len(data), nil
+}
+
+// TestBackupRoom: backups leave the node ample space, but only on a disk that they share with it.
+func TestBackupRoom(t *testing.T) {
+	d := newDisk(t, 4000*mib, 1)
+	d.addSnapshot("1-50-1", 500*mib)
+	d.addSnapshot("1-99-2.tmp", 300*mib)
+	const free, forNode = (4000 - 64 - 800) * mib, (500 + 104 + 500) * mib
+	for name, c := range map[string]struct {
+		dir        string
+		free, room int64
+	}{
+		"one device":        {t.TempDir(), free - 5*mib, free - 5*mib + 300*mib - forNode},
+		"one pool":          {"missing", free, free + 300*mib - forNode},
+		"a disk of its own": {"missing", 700 * mib, 700 * mib},
+	} {
+		if name == "one device" && runtime.GOOS != "linux" {
+			continue
+		}
+		d.files.FreeIn = func(string) (uint64, uint64, bool) { return uint64(c.free), 0, true }
+		if room, _ := d.BackupRoom(c.dir, 500*mib); room != c.room {
+			t.Errorf("%s: %d MiB, want %d", name, room>>20, c.room>>20)
+		}
+	}
 }

@@ -61,6 +61,7 @@ type metrics struct {
 	writes, diskFree, clockOffset, mayLead    *prometheus.Desc
 	diskShortage, diskRefusals, corruptions   *prometheus.Desc
 	backupSuccess, backupFailures             *prometheus.Desc
+	backupProblem                             *prometheus.Desc
 	backupInterval, certExpiry                *prometheus.Desc
 }
 
@@ -96,6 +97,8 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		backupSuccess: describe("backup_last_success_timestamp_seconds",
 			"Time of this node's last successful automatic backup in Unix seconds, or 0 if there is none. Only with --backup-dir."),
 		backupInterval: describe("backup_interval_seconds", "Time between automatic backups. Only with --backup-dir."),
+		backupProblem: describe("backup_problem",
+			"1 if the last automatic backup failed, or the disk has space for fewer than --backup-keep, otherwise 0. Only with --backup-dir."),
 		backupFailures: describe("backup_failures_total", "Automatic backups that failed on this node. Only with --backup-dir."),
 		lateness:       describe("schedule_lateness_seconds", "Delay between a tick's due time and its firing, counted while this node was the leader."),
 	}
@@ -150,7 +153,7 @@ func (m *metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		m.isLeader, m.appliedIndex, m.commitIndex, m.term, m.parked, m.queued, m.ticks, m.lateness,
 		m.writes, m.diskFree, m.clockOffset, m.mayLead, m.certExpiry,
-		m.backupSuccess, m.backupFailures, m.backupInterval, m.streams, m.diskShortage, m.diskRefusals, m.corruptions,
+		m.backupSuccess, m.backupFailures, m.backupProblem, m.backupInterval, m.streams, m.diskShortage, m.diskRefusals, m.corruptions,
 	} {
 		out <- d
 	}
@@ -217,6 +220,11 @@ func (m *metrics) collectHealth(out chan<- prometheus.Metric, status cluster.Sta
 			last = float64(backups.LastSuccess.UnixMilli()) / 1000
 		}
 		gauge(m.backupSuccess, last)
+		problem := 0.0
+		if backups.Problem != "" {
+			problem = 1
+		}
+		gauge(m.backupProblem, problem)
 		gauge(m.backupInterval, m.node.BackupInterval().Seconds())
 		out <- prometheus.MustNewConstMetric(m.backupFailures, prometheus.CounterValue, float64(backups.Failures))
 	}

@@ -169,6 +169,14 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has missed two backups.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/backups.md
+      - alert: FairlaneBackupProblem
+        expr: fairlane_backup_problem > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} cannot write or keep all its backups. Its log has the cause.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/backups.md#disk-space
       - alert: FairlaneScheduleOverdue
         expr: min by (namespace, job) (fairlane_schedule_overdue_seconds) > 30
         for: 1m
