@@ -82,13 +82,20 @@ func deposing[Req, Resp any](check func(*Req) error, run func(*server, context.C
 func fresh[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
 	forward func(*peer, context.Context, *Req) (*Resp, error),
 ) *call[Req, Resp] {
-	c := lookup(check, pacedRead(read), forward)
+	c := afterBarrier(check, pacedRead(read), forward)
 	c.paced = true
 	return c
 }
 
 // lookup is fresh for a read of one record. It is not paced, so it never waits for its caller's scans.
 func lookup[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
+	forward func(*peer, context.Context, *Req) (*Resp, error),
+) *call[Req, Resp] {
+	return afterBarrier(check, readInTurn(read), forward)
+}
+
+// afterBarrier is what fresh and lookup have in common.
+func afterBarrier[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
 	forward func(*peer, context.Context, *Req) (*Resp, error),
 ) *call[Req, Resp] {
 	c := onLeader(check, func(s *server, ctx context.Context, r *Req) (*Resp, error) {

@@ -14,6 +14,7 @@
 //
 // The other streams are made from this node's own state (events.go, output.go; sse.go for plain HTTP). Each message has a time
 // in which it must leave (internal/gate), and each watch waits for a signal, never the node for a watch.
+// Requests that are woken together respond in turns (turns.go).
 //
 // Package internal/convert translates between the API's messages and the log's, and
 // internal/metrics serves /metrics.

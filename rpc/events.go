@@ -98,7 +98,7 @@ func (s *server) followEvents(ctx context.Context, r *v1.WatchEventsRequest, sin
 	defer tick.Stop()
 	sent := at // the last id that the reader was told
 	for running, silent := false, true; ; running = true {
-		if at, silent, err = s.sendEvents(at, match, running, sink); err != nil {
+		if at, silent, err = s.sendEvents(ctx, at, match, running, sink); err != nil {
 			return err
 		}
 		if !running && silent { // where the watch begins
@@ -151,9 +151,14 @@ func (s *server) startOf(after string) events.Position {
 
 // sendEvents sends all that is there, and gives the position to go on from. running: the watch was there when the events came, so it is
 // its own fault if it missed some.
-func (s *server) sendEvents(at events.Position, match func(*events.Event) bool, running bool, sink eventSink) (_ events.Position, silent bool, err error) {
+func (s *server) sendEvents(ctx context.Context, at events.Position, match func(*events.Event) bool, running bool, sink eventSink,
+) (_ events.Position, silent bool, err error) {
 	for silent = true; ; {
-		found, to, err := s.node.Events().Read(at, eventsAtOnce, match)
+		var found []events.Event
+		var to events.Position
+		if ended := s.inTurn(ctx, func() { found, to, err = s.node.Events().Read(at, eventsAtOnce, match) }); ended != nil {
+			return at, silent, ended
+		}
 		message := &v1.WatchEventsResponse{Events: eventsAnswer(found), EventId: to.String()}
 		var reset *events.ResetError
 		switch {
@@ -293,7 +298,11 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 	var first, last *logv1.Job
 	var told *v1.Job
 	for resuming := true; ; resuming = false {
-		job, at := s.jobAt(r.GetId())
+		var job *logv1.Job
+		var at events.Position
+		if err := s.inTurn(ctx, func() { job, at = s.jobAt(r.GetId()) }); err != nil {
+			return err
+		}
 		if job == nil {
 			return rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
 		}
@@ -384,7 +393,10 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 	defer out.stop()
 	sent := uint64(0)
 	for {
-		view := watch.Queue()
+		var view *events.QueueView
+		if err := s.inTurn(ctx, func() { view = watch.Queue() }); err != nil {
+			return err
+		}
 		if view.Gone {
 			return rpcerr.New(rpcerr.UnknownQueue, "queue", r.GetName())
 		}

@@ -82,6 +82,7 @@ type server struct {
 	certUse     auth.CertificateUse
 	failures    *failures.Counts
 	pacer       *pace.Pacer
+	turns       pace.Turns
 	nodes       knownNodes
 	leaderWaits leaderWaits
 	open        *openRequests

@@ -231,27 +231,48 @@ func (s *server) waitHere(ctx context.Context, r *v1.WaitRequest) (*v1.WaitRespo
 	if err != nil {
 		return nil, err
 	}
-	answer := &v1.WaitResponse{Job: first.GetJob(), Index: first.GetIndex()}
-	for !isFinal(answer.Job.GetState()) {
+	if isFinal(first.GetJob().GetState()) || r.GetWaitMs() == 0 {
+		return &v1.WaitResponse{Job: first.GetJob(), Index: first.GetIndex()}, nil
+	}
+	least := first.GetIndex() // the job is read again, because each waiter would keep a copy of its payload
+	for {
 		changed, err := watch.Wait(ctx, 0, over.C)
-		switch {
-		case errors.Is(err, cluster.ErrShutdown): // the caller asks another node
-			return answer, nil
-		case err != nil:
+		if err != nil && !errors.Is(err, cluster.ErrShutdown) { // after a shutdown, the caller asks another node
 			return nil, s.failure(err)
-		case !changed:
-			return answer, nil
 		}
-		job, index := s.readJob(r.GetId())
-		switch {
-		case index < answer.Index: // this node is behind what the leader said
-		case job == nil:
-			return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
-		default:
-			answer = &v1.WaitResponse{Job: convert.JobAnswer(job), Index: index}
+		if !changed || s.hasEnded(r.GetId(), least) {
+			return s.endWait(ctx, r.GetId(), least)
 		}
 	}
-	return answer, nil
+}
+
+// hasEnded reports whether this node's state is at least at an index, and has the job finished or deleted.
+func (s *server) hasEnded(id, least uint64) (ended bool) {
+	s.node.View(func(m *fsm.Machine) {
+		state := m.JobState(fsm.JobID(id))
+		ended = m.AppliedIndex() >= least && (state == logv1.State_STATE_UNSPECIFIED || isFinal(v1.JobState(state)))
+	})
+	return ended
+}
+
+// endWait returns the job as of the index least or later.
+func (s *server) endWait(ctx context.Context, id, least uint64) (*v1.WaitResponse, error) {
+	var job *logv1.Job
+	var index uint64
+	if err := s.inTurn(ctx, func() { job, index = s.readJob(id) }); err != nil {
+		return nil, err
+	}
+	switch {
+	case index < least: // this node is behind what the leader said
+		got, err := getJobOnly.serve(ctx, s, &v1.GetRequest{Id: id})
+		if err != nil {
+			return nil, err
+		}
+		return &v1.WaitResponse{Job: got.GetJob(), Index: got.GetIndex()}, nil
+	case job == nil:
+		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(id))
+	}
+	return &v1.WaitResponse{Job: convert.JobAnswer(job), Index: index}, nil
 }
 
 // isFinal: the final states are the last ones.

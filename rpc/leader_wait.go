@@ -55,6 +55,7 @@ func (s *server) waitLeader(ctx context.Context, r *v1.WaitLeaderRequest) (*v1.W
 		}
 		select {
 		case <-changed:
+			s.awaitTurn(ctx, true)
 		case <-timeout.C:
 			return response, nil
 		case <-s.node.Closing():

@@ -116,7 +116,11 @@ func (s *server) followOutput(ctx context.Context, r *v1.StreamOutputRequest, ou
 	}
 	reader := &outputReader{server: s, job: r.GetId(), follow: r.GetFollow(), attempt: r.GetAttempt(), offset: r.GetOffset(), announced: -1}
 	for {
-		message, more, err := reader.next()
+		var message *v1.StreamOutputResponse
+		var more bool
+		if ended := s.inTurn(ctx, func() { message, more, err = reader.next() }); ended != nil {
+			return ended
+		}
 		if err != nil {
 			return err
 		}

@@ -190,6 +190,9 @@ func (c unary) attempt(ctx context.Context, s *server, r any) (any, outcome, err
 		if errors.Is(err, cluster.ErrNotLeader) {
 			return nil, notExecuted, err
 		}
+		if !c.looks { // a read has had its turn
+			s.awaitTurnIfLarge(ctx, resp, true)
+		}
 		return resp, answered, s.failure(err)
 	}
 	leader := s.leaderPeer()
@@ -212,6 +215,7 @@ func (c unary) attempt(ctx context.Context, s *server, r any) (any, outcome, err
 	switch {
 	case err == nil:
 		s.nameLeader(ctx)
+		s.awaitTurnIfLarge(ctx, resp, !c.looks)
 		return resp, answered, nil
 	case connect.IsWireError(err):
 		if reason, _, _ := rpcerr.ReasonOf(err); reason == rpcerr.NotLeader || reason == rpcerr.ShuttingDown {

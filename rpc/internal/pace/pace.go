@@ -7,6 +7,8 @@
 //
 // Reads are delayed, never refused: callers without an API key, and released clients, do not expect
 // a read to be refused for its cost. The HTTP server's limits bound the number of waiting reads.
+//
+// Cheap reads are not charged, but can be very many. They take Turns.
 package pace
 
 import (
