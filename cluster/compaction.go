@@ -14,7 +14,7 @@ import (
 // log in bytes: it decides when a snapshot is due, and how much of the log before it stays.
 
 const (
-	// minSnapshotGain is the least that a snapshot must save, so that a small state is not written
+	// minSnapshotGain is the least that a snapshot must replace, so that a small state is not written
 	// again and again.
 	minSnapshotGain = 256 << 20
 	// trailingBytes of the newest entries stay for followers, even if a snapshot covers them.
@@ -63,13 +63,14 @@ func (c *compaction) applied(entry *raft.Log, stateBytes int64) {
 	}
 }
 
-// needsSnapshot reports whether a snapshot would free more than it writes. So snapshots never write
-// more than the log does, and a restart loads at most twice the size of a large state.
+// needsSnapshot reports whether the log, and what the state has lost since the last snapshot, are
+// larger than the state. So a snapshot never writes more than it replaces, and a restart loads at
+// most twice the size of a large state.
 func (c *compaction) needsSnapshot(stateBytes int64) bool {
 	if c.fixed > 0 {
 		return uint64(c.log) > c.fixed
 	}
-	return c.snapshot+c.log-stateBytes > max(stateBytes, c.minGain)
+	return c.log+max(0, c.snapshot-stateBytes) > max(stateBytes, c.minGain)
 }
 
 // reset starts counting from a snapshot that is being taken or was restored.

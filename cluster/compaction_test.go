@@ -15,9 +15,10 @@ func TestWhenSnapshotsAreDue(t *testing.T) {
 		state     func(log int64) int64
 		snapshots int
 	}{
-		"a small state": {func(int64) int64 { return 1 }, 15},
-		"a full state":  {func(int64) int64 { return 1024 }, 3},
-		"a backlog":     {func(log int64) int64 { return log }, 0},
+		"a small state":      {func(int64) int64 { return 1 }, 15},
+		"a full state":       {func(int64) int64 { return 1024 }, 3},
+		"a backlog":          {func(log int64) int64 { return log }, 0},
+		"a state that fills": {func(log int64) int64 { return min(log, 900) }, 4},
 	} {
 		compaction, entry, snapshots := newCompaction(Config{}), &raft.Log{Data: make([]byte, 1<<20)}, 0
 		compaction.reset(c.state(0) << 20)
@@ -42,7 +43,7 @@ func TestWhenSnapshotsAreDue(t *testing.T) {
 	}
 }
 
-// With testLogDivisor, a snapshot must save 32 of churn's entries, and 16 stay for followers.
+// With testLogDivisor, a snapshot is due after 32 of churn's entries, and 16 stay for followers.
 const testLogDivisor, churnBytes = 256, 32 << 10
 
 // churn adds entries to the log, and nothing but the first job to the state.
