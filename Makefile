@@ -37,7 +37,7 @@ OLD         ?= main
 NEW         ?=
 
 .DEFAULT_GOAL := help
-SOAK := soak-engine soak-sdk soak-ui soak-deploy
+SOAK := soak-engine soak-full soak-sdk soak-ui soak-deploy
 .PHONY: help build test test-all soak $(SOAK) vulnerabilities workflows sdk sdk-python sdk-js scenarios ui
 .PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench fsm-cost clean
 
@@ -63,7 +63,7 @@ test-all: ## everything: .ci/run, make soak, and a check that no test was left o
 	$(MAKE) --no-print-directory soak
 	.ci/tiers
 
-soak: ## what CI leaves out, with new seeds; its parts are soak-engine, soak-sdk, soak-ui and soak-deploy
+soak: ## what CI leaves out, with new seeds; its parts are soak-engine, soak-full, soak-sdk, soak-ui and soak-deploy
 	$(MAKE) --no-print-directory -k -j 1 $(SOAK)
 
 $(SOAK):

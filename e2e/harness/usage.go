@@ -61,6 +61,29 @@ func (n *Node) DiskUse(name string) (int64, error) {
 	return total, err
 }
 
+// UnlinkedUse is the disk space of the files that the running process has open but has deleted, in
+// bytes. DiskUse and du do not see them.
+func (n *Node) UnlinkedUse() (int64, error) {
+	dir := fmt.Sprintf("/proc/%d/fd", n.command.Process.Pid)
+	descriptors, err := os.ReadDir(dir)
+	if err != nil {
+		return 0, err
+	}
+	var total int64
+	seen := make(map[uint64]bool)
+	for _, descriptor := range descriptors {
+		info, err := os.Stat(filepath.Join(dir, descriptor.Name()))
+		if err != nil || !info.Mode().IsRegular() { // an error: it was closed meanwhile
+			continue
+		}
+		if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Nlink == 0 && !seen[stat.Ino] {
+			seen[stat.Ino] = true
+			total += stat.Blocks * 512
+		}
+	}
+	return total, nil
+}
+
 // clockTicks of /proc in one second; the kernel's ABI fixes it on Linux.
 const clockTicks = 100
 
