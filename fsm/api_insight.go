@@ -251,6 +251,13 @@ func (o *RetryOrder) Next(previous []*logv1.ManyOutcome) (ids []uint64) {
 	return o.impl.(*retryOrder).Next(previous)
 }
 
+// Gap reports whether retention or eviction may have deleted jobs that finished in a filter's range.
+// It returns the queue whose history is shortest and the time from which on that is complete, or "".
+// It considers only the filter's FinishedFrom, Queue, States and Within.
+//
+//go:noinline
+func (i *Insight) Gap(f JobFilter) (queue string, untilMs int64) { return i.impl.(*insight).Gap(f) }
+
 // PlanRepair begins a dry run, to which Add adds jobs. each is called with every job that would be
 // retried or copied. That job may lack its payload and result, and must not be changed.
 //

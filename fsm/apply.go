@@ -13,9 +13,11 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 	m.batch.out, m.batch.rules, m.batch.commands = Outcome{Index: index, Epoch: m.epoch}, b.GetRules(), b.GetCommands()
 	m.index = index
 	if before := m.rules; b.GetRules() > before {
-		if m.rules = b.GetRules(); before < 6 && m.rules >= 6 {
-			m.indexAllRetention()
+		if m.rules = b.GetRules(); before < formatFull && m.rules >= formatFull { // first: what follows can move jobs
+			m.adoptClasses()
+			m.raiseKeyLimit()
 		}
+		m.indexAllRetention()
 		if before < 8 && m.rules >= 8 {
 			m.countExactly()
 		}
@@ -65,8 +67,8 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 	m.reviewExcluded(leaseBefore)
 	m.gatherReady()
 	m.gatherOpened()
-	if len(m.owners.stale) > 0 && m.crowded() { // NextTimers reads the ranks
-		m.owners.rank()
+	if m.crowded() { // NextTimers reads the ranks
+		m.rankOwners()
 	}
 	m.jobs.Sweep()
 	out := m.batch.out

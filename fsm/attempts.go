@@ -16,7 +16,7 @@ import (
 // beyond the job's limit. It keeps nothing while the state is nearly full: a finish cannot be
 // refused, and a retry storm must not take the space of new jobs.
 func (m *machine) keepError(rec *jobRec) {
-	if m.rules < 8 || m.shortOfBytes() {
+	if m.rules < 8 || m.isPressed() {
 		return
 	}
 	j, before := rec.Job, rec.Errors.GetList()

@@ -142,13 +142,16 @@ func (m *machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*l
 	j := rec.Job
 	var key *logv1.ApiKey // that must be allowed to name the job's limits
 	if payload == nil {
+		if old.Job.ValuesDropped {
+			return nil, valuesDropped(old.Job)
+		}
 		jobstore.CopyJob(j, m.jobs.Whole(old))
 	} else {
 		if refusal = m.checkNewPayload(old.Job, payload); refusal != nil {
 			return nil, refusal
 		}
 		jobstore.CopyJob(j, old.Job)
-		j.Payload, j.PayloadIsJson, key = payload.GetData(), payload.GetIsJson(), m.batch.key
+		j.Payload, j.PayloadIsJson, j.ValuesDropped, key = payload.GetData(), payload.GetIsJson(), false, m.batch.key
 	}
 	rec.Payload = len(j.Payload)
 	j.Attempt, j.Charged, j.StartedMs, j.FinishedMs, j.Fence, j.Worker, j.Lane = 0, 0, 0, 0, 0, "", 0

@@ -25,7 +25,7 @@ func (m *machine) IsRepeat(c *logv1.Command) bool {
 		if key != nil {
 			user = userOf(key, job)
 		}
-		if !has(m.keys, keyOf(&logv1.NewJob{User: user, IdempotencyKey: job.GetIdempotencyKey()})) {
+		if known, _ := m.findKey(keyOf(&logv1.NewJob{User: user, IdempotencyKey: job.GetIdempotencyKey()})); known == 0 {
 			return false
 		}
 	}

@@ -46,7 +46,8 @@ func editResume(j *logv1.Job) *logv1.Resume {
 	r := j.Resume
 	j.Resume = &logv1.Resume{Owner: r.GetOwner(), Checkpoints: r.GetCheckpoints(), Bytes: r.GetBytes(), Resumes: r.GetResumes(),
 		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
-		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay()}
+		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay(),
+		Finishing: r.GetFinishing()}
 	return j.Resume
 }
 
@@ -143,6 +144,11 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
+	if s.GetStartsStep() && len(s.GetCheckpoints()) == 0 {
+		if old, res.Refusal = m.postponeFirstStep(s.GetFence(), c, old); res.Refusal != nil {
+			return
+		}
+	}
 	m.renew(s.GetFence(), c, old)
 	if cost, reported := costOf(old.Job, old.Job.Attempt); s.Cost != nil && (!reported || s.GetCost() > cost) {
 		rec := old.Edit()
@@ -223,13 +229,12 @@ func (m *machine) quotaForCheckpoints(j *logv1.Job, added uint32, grown int64) *
 	if grown <= 0 {
 		return nil
 	}
-	const quota = "max_bytes_for_checkpoints"
-	who, held, size := m.partyOf(nil, j.By, j.User), m.ledger.checkpoints, grown+int64(added)*checkpointRecordBytes
-	ofUser, ofKey := held[extrasHolder{byUser, j.User}], held[extrasHolder{byKey, keyName(j.By)}]
-	_, userQuota := m.userQuota(j.User)
-	refusal := firstOf(exceeds("user", j.User, quota, ofUser, grown, userQuota),
-		exceeds("queue", j.Queue, quota, held[extrasHolder{byQueue, j.Queue}], grown, m.liveQueue(j.Queue).rec.GetSettings().GetMaxBytes()),
-		exceeds("key", who.key.GetName(), quota, ofKey, grown, who.key.GetQuota().GetMaxBytes()), m.roomForBytes(who, size))
+	who, size := m.partyOf(nil, j.By, j.User), grown+int64(added)*checkpointRecordBytes
+	if m.rules >= formatFull {
+		return firstOf(m.withinAllowances(j, who.key, grown, savePercent), m.roomForStarted(who, size, savePercent))
+	}
+	ofUser, ofKey := m.ledger.checkpoints[extrasHolder{byUser, j.User}], m.ledger.checkpoints[extrasHolder{byKey, keyName(j.By)}]
+	refusal := firstOf(m.withinAllowances(j, who.key, grown, beginPercent), m.roomForBytes(who, size))
 	used, most := m.usedFor(who, inBytes), m.settings.GetMaxStateBytes()
 	if refusal != nil || !m.reachesReserve(used, size, most) {
 		return refusal

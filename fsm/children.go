@@ -64,6 +64,9 @@ func (m *machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 		res.Refusal = refuse(logv1.Reason_REASON_JOB_CANCELLED, "fence", number(e.GetFence()))
 		return
 	}
+	if _, res.Refusal = m.postponeFirstStep(e.GetFence(), c, parent); res.Refusal != nil {
+		return
+	}
 	out := &logv1.ChildrenResult{}
 	for _, n := range e.GetChildren() {
 		var id uint64

@@ -59,6 +59,8 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 			expired++
 		case m.closesStale(&pick.Job), m.shutGates > 0 && m.holdsLimitInstead(&pick):
 			expired++
+		case pick.Job.Shape != nil && pick.Job.Shape.Resumes && m.rules >= formatFull && m.postponesResumed(pick.Job.ID):
+			expired++
 		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
 			m.take(s, live, lane, &pick, out)
 			return nil
@@ -106,6 +108,7 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	}
 	j.State, j.Fence, j.Worker, j.Lane, j.StartedMs = running, fence, s.name, lane, m.wall
 	j.DueMs, j.Progress = 0, nil
+	m.endPostponement(j)
 	if holdsKey(j) && !untilEnded(j.Limits) {
 		delete(m.uniques, uniqueOf(j))
 	}

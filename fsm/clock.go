@@ -31,6 +31,8 @@ func (m *machine) setClock(c *logv1.SetClock, res *logv1.Result) {
 	}
 	m.shiftGates(before - m.wall)
 	m.dropLimitHolds()
+	m.keyLog.setClock(m.wall)
+	m.clampDepths()
 	m.record("set_clock", "now_ms", decimal(m.wall), "before_ms", decimal(before))
 	m.apiKeys.Scan(func(name string, k *logv1.ApiKey) bool { m.indexKey(name, k); return true }) // those that had expired are valid again
 	m.excluded.Scan(func(x lapse) bool {                                                         // exclusions that had run out hold again, so they end again
@@ -80,7 +82,7 @@ func (m *machine) runTimers() {
 		m.note(rec, logv1.StepKind_STEP_KIND_DUE, 0)
 		m.pend(old, rec, true)
 	})
-	runDue(m, m.keyEnds, m.wall, func(s nameStamp) int64 { return s.at }, m.dropKey)
+	m.expireIdempotencyKeys()
 	m.expireKeys()
 	m.wakeExcluded()
 	m.runRetention()
@@ -144,6 +146,9 @@ func (m *machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 	for _, tree := range []*btree.BTreeG[nameStamp]{m.keyEnds, m.idleEnds, m.retainEnds, m.apiKeyEnds} {
 		first, ok := tree.Min()
 		note(&wallMs, &hasWall, max(first.at, 0), ok)
+	}
+	if at, ok := m.nextKeyExpiry(); ok {
+		note(&wallMs, &hasWall, at, true)
 	}
 	if _, at, ok := m.nextEviction(); ok && at > m.wall { // if it is due, any next batch does it first
 		note(&wallMs, &hasWall, at, true)

@@ -20,9 +20,11 @@ type queueLive struct {
 	closed   bool               // paused, or running is at the limit
 	rec      *logv1.QueueRecord // as in queues
 
-	history  timeline // (finished, job) of final jobs without a live claim
-	retain   int64    // its entry in retainEnds
-	retained bool     // it has one
+	// (finished, job) of final jobs without a live claim: those for which needsRepair is true, and the others.
+	failures, history timeline
+
+	retain   int64 // its entry in retainEnds
+	retained bool  // it has one
 
 	keptResults int64 // settled jobs that are not in history; see kept_results.go
 	evictions   Evictions
@@ -47,7 +49,17 @@ func (m *machine) queueRecord(name string) *logv1.QueueRecord {
 }
 
 // settledJobs counts the final jobs without a live claim.
-func (q *queueLive) settledJobs() int64 { return int64(q.history.Len()) + q.keptResults }
+func (q *queueLive) settledJobs() int64 { return int64(q.historyLen()) + q.keptResults }
+
+func (q *queueLive) historyLen() int { return q.history.Len() + q.failures.Len() }
+
+// shelfOf returns the part of the queue's history in which a job belongs.
+func (q *queueLive) shelfOf(j *logv1.Job) *timeline {
+	if needsRepair(j) {
+		return &q.failures
+	}
+	return &q.history
+}
 
 // queueUser is derived from the jobs and claims of a user in a queue. It is kept while one of the counts is not 0.
 type queueUser struct {

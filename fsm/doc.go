@@ -48,6 +48,9 @@
 //	output_quota.go   which output a byte quota drops
 //	revoked.go        the quotas that outlive an API key
 //	retention, eviction*  which finished jobs are deleted, by age or because the state is full
+//	history_depth.go  how far back each queue's finished jobs are complete
+//	started_work.go   the space of checkpoints, children and output in a full state
+//	idempotency*.go   idempotency keys
 //	repeat*, pulse    the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
@@ -126,7 +129,10 @@
 //	   options, and a new debounced job supersedes the previous one; checkpoints, children, signals
 //	   and suspension; reported costs are kept; large payloads are hashed by their checksum
 //	10 the order, errors and output of steps; concurrent waits and sleeps; a new step renews the
-//	   attempts; step keys differ between clusters; a debounced duplicate deletes the job's signals
+//	   attempts; step keys differ between clusters; a debounced duplicate deletes the job's signals;
+//	   eviction by class, which drops values before records; retention_jobs counts failures
+//	   separately; how far back a queue's history is complete; started work goes before new jobs;
+//	   idempotency keys are stored as digests, and their lifetime is a setting
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

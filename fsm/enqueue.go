@@ -67,8 +67,8 @@ func (m *machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	if out.Refusal = m.admit(nil, m.batch.by, n, &a); out.Refusal != nil {
 		return
 	}
-	if a.known != nil {
-		out.Job, out.Deduplicated = a.known.GetJob(), true
+	if a.known != 0 {
+		out.Job, out.Deduplicated = a.known, true
 		return
 	}
 	if out.Job, out.Deduplicated = a.holder, a.holder != 0; !out.Deduplicated {
@@ -220,8 +220,8 @@ func queueName(n *logv1.NewJob) string {
 // admission is what admit found out about a job.
 type admission struct {
 	demand
-	known *logv1.KeyRecord // the idempotency key of a job that was enqueued before
-	hash  []byte           // of a job with such a key
+	known uint64 // the job that was enqueued with the same idempotency key before
+	hash  []byte // of a job with such a key
 	after []prerequisite
 	// holder has the job's unique key; 0: the job is new. replaces: the holder takes the job's payload.
 	holder   uint64
@@ -246,8 +246,8 @@ func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	if key != "" {
 		sum := m.hashOf(withoutTrace(n))
 		a.hash = sum[:]
-		if known, ok := m.keys.Get(key); ok {
-			if !bytes.Equal(known.GetHash(), a.hash) {
+		if known, hash := m.findKey(key); known != 0 {
+			if !bytes.HasPrefix(a.hash, hash) {
 				return keyReused(n)
 			}
 			a.known = known
@@ -258,7 +258,7 @@ func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 		} else if planned != nil {
 			return keyReused(n)
 		}
-		if refusal := full(limitIdempotencyKeys, int64(m.keys.Len())+p.numbers().keys, m.settings.GetMaxIdempotencyKeys()); refusal != nil {
+		if refusal := full(limitIdempotencyKeys, m.idempotencyKeys()+p.numbers().keys, m.settings.GetMaxIdempotencyKeys()); refusal != nil {
 			return refusal
 		}
 	}
@@ -281,8 +281,9 @@ func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	d := &a.demand
 	*d = m.newDemand(p, by, n.GetUser(), queueName(n), newJobBytes(n))
+	d.started = a.resume != nil && m.rules >= formatFull
 	if key != "" {
-		d.adds[heldIdempotencyKeys], d.adds[heldOtherBytes] = 1, keyBytes(key)
+		d.adds[heldIdempotencyKeys], d.adds[heldOtherBytes] = 1, m.newKeyBytes(key)
 	}
 	limits, refusal := m.withLimits(n.GetLimits(), d.queue, d.key, false)
 	if refusal != nil {
@@ -350,6 +351,9 @@ func (m *machine) room(who party, size int64, newUser bool) *logv1.Refusal {
 }
 
 func (m *machine) roomForBytes(who party, size int64) *logv1.Refusal {
+	if who.started {
+		return m.roomForStarted(who, size, savePercent)
+	}
 	if used := m.usedFor(who, inBytes); used+who.plan.numbers().bytes+size > m.settings.GetMaxStateBytes() {
 		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(used), "most", decimal(m.settings.GetMaxStateBytes()))
 	}
@@ -386,42 +390,4 @@ func (m *machine) checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 	}
 	return firstOf(checkText("kind", n.GetKind(), 1, mostName), checkText("user", n.GetUser(), 0, mostName),
 		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()), checkTrace(n.GetTrace()), checkUnique(n))
-}
-
-// keyOf is the name of the key in the table: a key belongs to its user. Neither holds a NUL.
-func keyOf(n *logv1.NewJob) string {
-	if n.GetIdempotencyKey() == "" {
-		return ""
-	}
-	return n.GetUser() + "\x00" + n.GetIdempotencyKey()
-}
-
-func keyBytes(id string) int64 {
-	if id == "" {
-		return 0
-	}
-	return idempotencyKeyOverhead + 2*int64(len(id))
-}
-
-func keyReused(n *logv1.NewJob) *logv1.Refusal {
-	return refuse(logv1.Reason_REASON_KEY_REUSED, "key", n.GetIdempotencyKey(), "user", n.GetUser())
-}
-
-func (m *machine) addKey(n *logv1.NewJob, hash []byte, job uint64) {
-	id := keyOf(n)
-	k := &logv1.KeyRecord{User: n.GetUser(), Key: n.GetIdempotencyKey(), Hash: hash, Job: job, MadeMs: m.wall}
-	if m.rules >= 8 {
-		k.By = keyName(m.batch.by)
-	}
-	m.keys.Set(id, k)
-	m.ledger.countIdempotencyKey(id, k, 1)
-	m.keyEnds.Set(nameStamp{later(m.wall, keyLife), id})
-	m.bytes += keyBytes(id)
-}
-
-func (m *machine) dropKey(end nameStamp) {
-	m.keyEnds.Delete(end)
-	k, _ := m.keys.Delete(end.name)
-	m.ledger.countIdempotencyKey(end.name, k, -1)
-	m.bytes -= keyBytes(end.name)
 }

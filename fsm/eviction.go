@@ -1,12 +1,8 @@
 package fsm
 
-import (
-	"math"
+import "math"
 
-	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-)
-
-// Since format version 9, a nearly full state deletes finished jobs of the API key that holds the
+// This is the eviction of format version 9; for later ones see eviction_order.go. A nearly full state deletes finished jobs of the API key that holds the
 // most of them, and within that key of the user who holds the most. A job is kept for leastKept, so
 // the largest owner may have nothing to give yet. Smaller owners then lose only what they would also
 // lose if its jobs could be deleted now, and meanwhile its jobs do not count against them.
@@ -32,12 +28,16 @@ type shortage struct {
 	excess int64
 }
 
+func (m *machine) shortage() shortage {
+	if excess := m.excess(m.bytes, m.settings.GetMaxStateBytes()); excess > 0 {
+		return shortage{inBytes, excess}
+	}
+	return shortage{inJobs, m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs())}
+}
+
 // nextOwnedEviction is nextEviction for format version 9. The owners must be ranked.
 func (m *machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
-	s := shortage{inBytes, m.excess(m.bytes, m.settings.GetMaxStateBytes())}
-	if s.excess <= 0 {
-		s = shortage{inJobs, m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs())}
-	}
+	s := m.shortage()
 	if v := m.keptBeyondAllowance(); v != noVictim {
 		return v.job, v.at, true
 	}
@@ -140,7 +140,9 @@ func (m *machine) usedFor(who party, of measure) int64 {
 	if m.rules < formatBounds || m.excess(used, most) <= 0 {
 		return used
 	}
-	m.owners.rank()
+	if m.rankOwners(); m.rules >= formatFull {
+		return m.withoutOthers(who, of, used, most)
+	}
 	largest := m.owners.first(&m.owners.all, of)
 	if largest == nil {
 		return used
@@ -151,29 +153,4 @@ func (m *machine) usedFor(who party, of measure) int64 {
 		}
 	}
 	return used - largest.held[of]
-}
-
-// Evictions counts finished jobs that a nearly full state deleted before their retention ended. It
-// is not stored: a node counts from the snapshot that it last loaded.
-type Evictions struct {
-	// Jobs includes Failures, which are the jobs that failed or timed out.
-	Jobs, Failures int64
-	// LastMs is the wall time of the last one.
-	LastMs int64
-}
-
-func (e *Evictions) count(state logv1.State, nowMs int64) {
-	e.Jobs, e.LastMs = e.Jobs+1, nowMs
-	if isFailure(state) {
-		e.Failures++
-	}
-}
-
-func (m *machine) Evictions() Evictions { return m.evictions }
-
-func (m *machine) evict(id uint64) (work int) {
-	rec, _ := m.jobs.Look(id, m.looked.Room())
-	m.evictions.count(rec.Job.State, m.wall)
-	m.liveQueue(rec.Job.Queue).evictions.count(rec.Job.State, m.wall)
-	return m.deleteJob(id)
 }

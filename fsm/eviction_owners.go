@@ -67,7 +67,7 @@ func ownerRankLess(a, b ownerRank) bool {
 	return cmp.Or(cmp.Compare(a.owner.standing[byAge], b.owner.standing[byAge]), strings.Compare(a.owner.name, b.owner.name)) < 0
 }
 
-// owners indexes the history by who owns it. It is derived. Only a nearly full state needs the
+// owners indexes finished jobs by who owns them. It is derived. Only a nearly full state needs the
 // ranks, so they are updated on demand.
 type owners struct {
 	all        owner
@@ -174,10 +174,10 @@ func (t *owners) first(parent *owner, by measure) *owner {
 	return nil
 }
 
-// ownedJob checks the entry of a job of the history, and counts the job for checkOwners.
-func (c *check) ownedJob(r *jobRec) error {
+// ownedJob checks the entry of a settled job in an index, and counts the job for checkOwners.
+func (c *check) ownedJob(index *owners, r *jobRec) error {
 	j := r.Job
-	user := c.m.owners.of(j)
+	user := index.of(j)
 	if user == nil {
 		return fmt.Errorf("finished job %d has no owner", j.Id)
 	}
@@ -192,13 +192,18 @@ func (c *check) ownedJob(r *jobRec) error {
 }
 
 func (c *check) checkOwners() error {
-	shelved := 0
-	for _, key := range c.m.owners.all.children { // a sum, so the order does not show
-		for _, user := range key.children {
-			shelved += user.failedJobs.Len() + user.otherJobs.Len()
+	shelved, want := 0, c.past
+	for _, index := range append([]*owners{c.m.owners}, c.m.classes.of[:]...) {
+		for _, key := range index.all.children { // a sum, so the order does not show
+			for _, user := range key.children {
+				shelved += user.failedJobs.Len() + user.otherJobs.Len()
+			}
 		}
 	}
-	wrong := shelved != c.past
+	if c.m.rules >= formatFull {
+		want += c.m.keptByTime.Len()
+	}
+	wrong := shelved != want
 	for o, held := range c.owned { // a disjunction, so the order does not show
 		wrong = wrong || o.held != held
 	}

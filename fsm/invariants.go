@@ -187,16 +187,25 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r), c.resumableJob(j), c.dependentJob(r, final && !claimed)); err != nil {
 		return err
 	}
+	if j.ValuesDropped && (m.rules < formatFull || !final || claimed || isFailure(j.State) || r.Payload > 0 || r.ResultBytes()+m.kept[id] > 0) {
+		return fmt.Errorf("job %d cannot have lost its values", id)
+	}
 	if final && !claimed {
 		c.ledger.countFinished(r, 1)
 		if m.isKept(j) {
-			return nil
+			if m.rules < formatFull {
+				return nil
+			}
+			return c.ownedJob(m.classes.of[neededClass], r)
 		}
 		c.past++
 		if !c.m.history.Has(stamp{j.FinishedMs, id}) {
 			return fmt.Errorf("final job %d is not in the history", id)
 		}
-		return c.ownedJob(r)
+		if !m.queueLive[j.Queue].shelfOf(j).Has(stamp{j.FinishedMs, id}) {
+			return fmt.Errorf("final job %d is not in the history of its queue", id)
+		}
+		return c.ownedJob(m.ownersOf(j), r)
 	}
 	c.extras.set(j, m.extrasBytes(j))
 	u, bytes := c.user(j.User), enqueuedBytes(r)
@@ -241,13 +250,13 @@ func (c *check) checkQueues() error {
 		if rec.GetDeleted() {
 			deleted++
 			if live := have.counts[scheduled] + have.counts[pending] + have.counts[running]; live+have.running > 0 || have.settledJobs() == 0 {
-				return fmt.Errorf("queue %s is deleted and has %d jobs, %d claims, %d jobs in its history", name, live, have.running, have.history.Len())
+				return fmt.Errorf("queue %s is deleted and has %d jobs, %d claims, %d jobs in its history", name, live, have.running, have.historyLen())
 			}
 		}
-		if have.retained != (have.history.Len() > 0) {
+		if have.retained != (have.historyLen() > 0) {
 			return fmt.Errorf("queue %s has history without a timer", name)
 		}
-		past += have.history.Len()
+		past += have.historyLen()
 	}
 	if deleted != m.deletedQueues {
 		return fmt.Errorf("%d deleted queues, counted %d", deleted, m.deletedQueues)
@@ -327,7 +336,8 @@ func (c *check) checkBytes() error {
 		c.bytes += answerBytes(a.whole().result)
 	}
 	m.keys.Scan(func(id string, _ *logv1.KeyRecord) bool { c.bytes += keyBytes(id); return true })
-	if c.bytes != m.bytes || m.keyEnds.Len() != m.keys.Len() {
+	c.bytes += m.keyLog.bytes()
+	if c.bytes != m.bytes || m.keyEnds.Len() != m.keys.Len() || m.keyLog.index.Len() != m.keyLog.len() {
 		return fmt.Errorf("%d bytes, counted %d; %d keys, %d timers", c.bytes, m.bytes, m.keys.Len(), m.keyEnds.Len())
 	}
 	return nil

@@ -228,19 +228,19 @@ func (m *machine) settle(rec *jobRec) {
 // addToHistory hands a settled job over to retention.
 func (m *machine) addToHistory(rec *jobRec) {
 	j := rec.Job
-	m.owners.count(j, m.keptBytes(rec), 1)
+	m.countHistory(rec, 1)
 	m.history.Set(stamp{j.FinishedMs, j.Id})
 	q := m.liveQueue(j.Queue)
-	q.history.Set(stamp{j.FinishedMs, j.Id})
+	q.shelfOf(j).Set(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
 }
 
 // takeFromHistory is the inverse of addToHistory.
 func (m *machine) takeFromHistory(rec *jobRec) {
 	j, q := rec.Job, m.liveQueue(rec.Job.Queue)
-	m.owners.count(j, m.keptBytes(rec), -1)
+	m.countHistory(rec, -1)
 	m.history.Delete(stamp{j.FinishedMs, j.Id})
-	q.history.Delete(stamp{j.FinishedMs, j.Id})
+	q.shelfOf(j).Delete(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
 }
 

@@ -192,6 +192,9 @@ func (m *machine) countKept(rec *jobRec, by int64) {
 		m.keptByUser.Delete(keptResult{j.User, finished})
 	}
 	m.liveQueue(j.Queue).keptResults += by
+	if m.rules >= formatFull {
+		m.classes.count(neededClass, j, m.keptBytes(rec), by)
+	}
 
 	before := m.keepers[j.User]
 	now := keeper{before[inJobs] + by, before[inBytes] + by*m.keptBytes(rec)}

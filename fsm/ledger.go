@@ -102,6 +102,8 @@ type ledger struct {
 	shapes      map[heldShape]int64 // unfinished jobs
 	allShapes   int64
 	checkpoints map[extrasHolder]int64 // bytes of those of unfinished jobs
+	started     map[extrasHolder]int64 // the same and unfinished children: of all, of each user and of each key
+	finishing   map[finishers]int64
 }
 
 type heldShape struct {
@@ -118,13 +120,15 @@ const (
 )
 
 func newLedger() *ledger {
-	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}, checkpoints: map[extrasHolder]int64{}}
+	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}, checkpoints: map[extrasHolder]int64{},
+		started: map[extrasHolder]int64{}, finishing: map[finishers]int64{}}
 }
 
 func (l *ledger) equal(other *ledger) bool {
 	same := func(a, b *holding) bool { return *a == *b }
 	return maps.EqualFunc(l.users, other.users, same) && maps.EqualFunc(l.keys, other.keys, same) &&
-		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes && maps.Equal(l.checkpoints, other.checkpoints)
+		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes && maps.Equal(l.checkpoints, other.checkpoints) &&
+		maps.Equal(l.started, other.started) && maps.Equal(l.finishing, other.finishing)
 }
 
 // charge counts something for a user, and for the sender if that is an API key.
@@ -156,6 +160,23 @@ func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {
 	}
 	if j.Resume != nil {
 		l.countCheckpoints(j, by*j.Resume.Bytes)
+		l.countChild(j, by*bytes)
+		if j.Resume.Finishing {
+			tally(l.finishing, finishersOf(j), by)
+		}
+	}
+}
+
+// countChild counts a change in the size of an unfinished job, if it is a child.
+func (l *ledger) countChild(j *logv1.Job, grown int64) {
+	if j.Resume.GetParent() != 0 {
+		l.countStarted(j, grown)
+	}
+}
+
+func (l *ledger) countStarted(j *logv1.Job, grown int64) {
+	for _, h := range [...]extrasHolder{{of: byAll}, {byUser, j.User}, {byKey, keyName(j.By)}} {
+		tally(l.started, h, grown)
 	}
 }
 
@@ -165,6 +186,7 @@ func (l *ledger) countCheckpoints(j *logv1.Job, grown int64) {
 		return
 	}
 	l.countOutput(j, grown)
+	l.countStarted(j, grown)
 	for _, h := range [...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}} {
 		tally(l.checkpoints, h, grown)
 	}
@@ -216,6 +238,12 @@ func (l *ledger) countIdempotencyKey(id string, k *logv1.KeyRecord, by int64) {
 	l.charge(k.GetUser(), k.GetBy(), &holding{heldIdempotencyKeys: 1, heldOtherBytes: keyBytes(id)}, by)
 }
 
+// countLoggedKeys counts more or fewer keys of the keyLog, and returns the change in bytes.
+func (l *ledger) countLoggedKeys(o keyOwner, by int64) int64 {
+	l.charge(o.user, o.by, &holding{heldIdempotencyKeys: 1, heldOtherBytes: o.keyBytes()}, by)
+	return by * o.keyBytes()
+}
+
 func (l *ledger) countQueue(q *logv1.QueueRecord, by int64) {
 	if c := q.GetCreator(); c != nil {
 		l.charge(c.GetUser(), c.GetKey(), &holding{heldQueues: 1}, by)
@@ -237,6 +265,7 @@ func (l *ledger) countSession(s *session, by int64) {
 // countRest counts all but the jobs themselves, from the facts.
 func (l *ledger) countRest(f *facts) {
 	f.keys.Scan(func(id string, k *logv1.KeyRecord) bool { l.countIdempotencyKey(id, k, 1); return true })
+	f.keyLog.owners.Scan(func(_ string, o keysOwned) bool { l.countLoggedKeys(*o.keyOwner, o.keys); return true })
 	f.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { l.countQueue(q, 1); return true })
 	f.schedules.Scan(func(_ string, r *scheduleRec) bool { l.countSchedule(r, 1); return true })
 	f.sessions.Scan(func(_ uint64, s *session) bool { l.countSession(s, 1); return true })
@@ -271,6 +300,7 @@ func (m *machine) countGrowth(j *logv1.Job, grown int64) {
 	m.liveQueue(j.Queue).bytes += grown
 	m.userLive[j.User].bytes += grown
 	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
+	m.ledger.countChild(j, grown)
 }
 
 // countAnswer counts the bytes of a stored answer. live is nil if its session has ended.

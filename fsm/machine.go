@@ -64,10 +64,12 @@ type facts struct {
 	sessions *btree.Map[uint64, *session]
 	pulses   *btree.Map[uint64, *pulse] // of every live session; see also dropPulse
 	ended    *btree.Map[uint64, *session]
-	keys     *btree.Map[string, *logv1.KeyRecord] // by user, NUL, key
+	keys     *btree.Map[string, *logv1.KeyRecord] // by user, NUL, key; see idempotency.go
+	keyLog   keyLog
 	turns    *btree.BTreeG[turn]
 	users    *btree.Map[string, int64] // idle since; 0: busy
 	nodes    *btree.Map[string, *logv1.SetNode]
+	depths   *btree.Map[string, HistoryDepth] // by queue; none is zero
 
 	decisions *btree.Map[uint64, *logv1.DecisionRecord] // by fence, so by epoch and index too: the last ones
 	chunks    *btree.BTreeG[piece]                      // (job, attempt, offset): output before the last piece of its stream
@@ -140,7 +142,8 @@ type derived struct {
 	coordinators *btree.Map[string, coordination]
 	members      *btree.BTreeG[membership]
 
-	owners    *owners
+	owners    *owners  // of the history, before format version 10
+	classes   *classes // of all settled jobs, since then
 	evictions Evictions
 	extras    *extrasIndex
 	rounded   *btree.Set[uint64] // pending jobs that reserve more memory than they ask for
@@ -187,7 +190,7 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		apiKeys: new(btree.Map[string, *logv1.ApiKey]), revoked: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
 		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
 		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(), dependencyFacts: emptyDependencyFacts(),
-		checkpoints: newTree(checkpointLess),
+		checkpoints: newTree(checkpointLess), keyLog: newKeyLog(), depths: new(btree.Map[string, HistoryDepth]),
 	}
 }
 
@@ -204,7 +207,7 @@ func (m *machine) emptyDerived() derived {
 		scheduleLive: map[uint64]*scheduleLive{}, schedulesOf: map[string]int{}, fires: newTree(nameStampLess), stalled: new(btree.Set[uint64]),
 		secrets: map[digest]string{}, apiKeyLive: map[string]*apiKeyLive{}, apiKeyEnds: newTree(nameStampLess),
 		coordinators: new(btree.Map[string, coordination]), members: newTree(membershipLess),
-		owners: newOwners(), extras: newExtrasIndex(), rounded: new(btree.Set[uint64]),
+		owners: newOwners(), classes: newClasses(), extras: newExtrasIndex(), rounded: new(btree.Set[uint64]),
 		ledger: newLedger(), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
 	}
 }

@@ -77,6 +77,8 @@ type Capacity struct {
 	LimitUsage
 	// Evictable is an upper bound on the part of Used that finished jobs give up when space is short.
 	Evictable int64
+	// Expected is what Used will become if the rate of the last hour continues, or 0 if that is not known.
+	Expected int64
 	// Administrative bounds limit only what operators create. Usage does not list them.
 	Administrative bool
 }
@@ -86,8 +88,12 @@ func (m *machine) Capacities() (list []Capacity) {
 	for _, q := range m.queueLive { // a sum, so the order does not show
 		evictable[limitBytes] -= q.bytes
 	}
+	if m.rules >= formatFull {
+		evictable[limitJobs], evictable[limitBytes] = m.classes.history(inJobs), m.classes.history(inBytes)
+	}
+	expected := map[string]int64{limitIdempotencyKeys: m.expectedKeys()}
 	for _, use := range m.Limits() {
-		list = append(list, Capacity{LimitUsage: use, Evictable: evictable[use.Limit]})
+		list = append(list, Capacity{LimitUsage: use, Evictable: evictable[use.Limit], Expected: expected[use.Limit]})
 	}
 	for _, use := range []LimitUsage{
 		{Limit: "api_keys", Used: int64(m.apiKeys.Len()), Most: MaxAPIKeys},

@@ -135,7 +135,7 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 		return "(refused " + refusal + ")"
 	}
 	if spec.GetIdempotencyKey() != "" {
-		n.keys[key] = &naiveKey{j.id, string(body), n.wall, naiveOwner{user: spec.GetUser()}}
+		n.keys[key] = &naiveKey{j.id, string(body), n.wall, naiveOwner{user: spec.GetUser()}, n.highest >= 10}
 		if n.highest >= 8 {
 			n.keys[key].owner.by = n.by
 		}
@@ -592,8 +592,11 @@ func (n *naive) retainOnce() {
 		sort.Slice(final, func(i, k int) bool {
 			return final[i].finished < final[k].finished || final[i].finished == final[k].finished && final[i].id < final[k].id
 		})
-		for i, j := range final {
-			old := j.finished+age <= n.wall || int64(len(final)-i) > number
+		newer := map[bool]int64{}
+		for _, j := range slices.Backward(final) {
+			failure := n.highest >= 10 && (j.state == logv1.State_STATE_FAILED || j.state == logv1.State_STATE_TIMED_OUT || j.blamed != 0)
+			newer[failure]++
+			old := j.finished+age <= n.wall || newer[failure] > number
 			if old && (n.highest < 6 || j.finished+10_000 <= n.wall) {
 				n.remove(j)
 			}

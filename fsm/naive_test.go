@@ -185,10 +185,11 @@ type naiveClaim struct {
 }
 
 type naiveKey struct {
-	job   uint64
-	body  string
-	made  int64
-	owner naiveOwner
+	job     uint64
+	body    string
+	made    int64
+	owner   naiveOwner
+	follows bool // the clock when it is set back
 }
 
 func newNaive() *naive {
@@ -470,6 +471,11 @@ func (n *naive) identityCommand(c *logv1.Command) (text string, ok bool) {
 			return "refused invalid", true
 		}
 		n.moveWall(op.SetClock.GetNowMs())
+		for _, k := range n.keys {
+			if k.follows {
+				k.made = min(k.made, n.wall)
+			}
+		}
 		clear(n.limitHolds)
 		n.reviewAll()
 	case *logv1.Command_NameCluster:

@@ -100,6 +100,7 @@ var (
 		{name: "reserve_percent", most: MaxReservePercent, since: 8},
 		{name: "affinity_wait_ms", most: mostMillis, since: 8},
 		{name: "certificates_need_key", since: formatBounds},
+		{name: "idempotency_key_lifetime_ms", least: 1, most: mostMillis, since: formatFull},
 	})
 )
 

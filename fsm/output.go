@@ -107,6 +107,9 @@ func (m *machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal
 		return nil
 	}
 	who := m.partyOf(nil, j.By, j.User)
+	if m.rules >= formatFull && size+progress > 0 {
+		return m.roomForStarted(who, int64(size+progress), beginPercent)
+	}
 	return firstOf(m.roomFor(who, size+progress), m.checkReserve(who, limitBytes, m.usedFor(who, inBytes), int64(size), most))
 }
 

@@ -54,10 +54,11 @@ type extrasIndex struct {
 	jobs  map[uint64]*extras
 	held  map[extrasHolder]*heldExtras
 	order *btree.BTreeG[rankedExtras]
+	total int64
 }
 
 func newExtrasIndex() *extrasIndex {
-	return &extrasIndex{map[uint64]*extras{}, map[extrasHolder]*heldExtras{}, newTree(rankedExtrasLess)}
+	return &extrasIndex{map[uint64]*extras{}, map[extrasHolder]*heldExtras{}, newTree(rankedExtrasLess), 0}
 }
 
 const waitingRank = math.MinInt
@@ -80,6 +81,7 @@ func (x *extrasIndex) set(j *logv1.Job, bytes int64) (grew bool) {
 		x.jobs[j.Id] = e
 	}
 	old := *e
+	x.total += bytes - old.bytes
 	e.bytes, e.rank = bytes, -bits.Len64(uint64(bytes))
 	if bytes == 0 {
 		delete(x.jobs, j.Id)
@@ -200,7 +202,8 @@ func (c *check) checkExtras() error {
 	same := func(a, b *extras) bool {
 		return a.bytes == b.bytes && a.rank == b.rank && slices.EqualFunc(a.holders[:], b.holders[:], sameHeld)
 	}
-	if !maps.EqualFunc(c.extras.jobs, have.jobs, same) || !maps.EqualFunc(c.extras.held, have.held, sameHeld) || c.extras.order.Len() != have.order.Len() {
+	if !maps.EqualFunc(c.extras.jobs, have.jobs, same) || !maps.EqualFunc(c.extras.held, have.held, sameHeld) || c.extras.order.Len() != have.order.Len() ||
+		c.extras.total != have.total {
 		return fmt.Errorf("%d unfinished jobs have output or a long error, and %d are counted, or other amounts", len(c.extras.jobs), len(have.jobs))
 	}
 	return nil

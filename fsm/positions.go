@@ -82,8 +82,8 @@ func (p *positions) admitted(at int, n *logv1.NewJob, a *admission, last uint64)
 	}
 	id, repeated := p.byKey[keyOf(n)]
 	switch {
-	case a.known != nil:
-		id = a.known.GetJob()
+	case a.known != 0:
+		id = a.known
 	case repeated:
 	case a.holder != 0 || a.plannedHolder != 0:
 		id = max(a.holder, a.plannedHolder)

@@ -214,6 +214,7 @@ func (m *machine) dropQueue(name string) {
 		m.shutGates--
 	}
 	m.queues.Delete(name)
+	m.depths.Delete(name)
 	delete(m.queueLive, name)
 	m.recentQueue = nil
 	m.board.DropQueue(name)
@@ -237,6 +238,8 @@ type QueueStatus struct {
 	HasWork bool
 	// Retrying counts the scheduled jobs that have a failed attempt.
 	Retrying int64
+	// History is zero before format version 10.
+	History HistoryDepth
 }
 
 func (m *machine) QueueStatus(name string) (QueueStatus, bool) {
@@ -266,6 +269,7 @@ func (m *machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
 		oldest, _ := m.jobs.FindActive(uint64(id))
 		s.Oldest, s.OldestWaitMs = oldest.Job, m.waited(oldest.Job)
 	}
+	s.History, _ = m.depths.Get(name)
 	_, s.HasWork = m.board.Next(scheduler.Offer{Chain: []string{name}})
 	return s
 }

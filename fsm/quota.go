@@ -16,6 +16,7 @@ type party struct {
 	user    string
 	hasUser bool
 	key     *logv1.ApiKey // a viewer, client or worker key; nil: none
+	started bool          // it asks for the child of a running job; see started_work.go
 }
 
 func (m *machine) partyOf(p *plan, by, user string) party {
@@ -179,13 +180,15 @@ func (m *machine) checkReserves(who party, asked *holding) *logv1.Refusal {
 		return nil
 	}
 	s, p := m.settings, who.plan.numbers()
-	refusal := firstOf(m.checkReserve(who, limitJobs, m.usedFor(who, inJobs)+p.jobs, asked[heldJobs], s.GetMaxJobs()),
-		m.checkReserve(who, limitBytes, m.usedFor(who, inBytes)+p.bytes, asked[heldJobBytes]+asked[heldOtherBytes], s.GetMaxStateBytes()))
+	refusal := m.checkReserve(who, limitJobs, m.usedFor(who, inJobs)+p.jobs, asked[heldJobs], s.GetMaxJobs())
+	if refusal == nil && !who.started {
+		refusal = m.checkReserve(who, limitBytes, m.usedFor(who, inBytes)+p.bytes, asked[heldJobBytes]+asked[heldOtherBytes], s.GetMaxStateBytes())
+	}
 	if refusal != nil || asked[heldIdempotencyKeys]|asked[heldQueues]|asked[heldUsers]|asked[heldSchedules]|asked[heldSessions] == 0 {
 		return refusal
 	}
 	return firstOf(
-		m.checkReserve(who, limitIdempotencyKeys, int64(m.keys.Len())+p.keys, asked[heldIdempotencyKeys], s.GetMaxIdempotencyKeys()),
+		m.checkReserve(who, limitIdempotencyKeys, m.idempotencyKeys()+p.keys, asked[heldIdempotencyKeys], s.GetMaxIdempotencyKeys()),
 		m.checkReserve(who, limitQueues, m.queuesThere()+p.queues, asked[heldQueues], s.GetMaxQueues()),
 		m.checkReserve(who, limitUsers, int64(m.users.Len())+p.users, asked[heldUsers], s.GetMaxUsers()),
 		m.checkReserve(who, limitSchedules, int64(m.schedules.Len()), asked[heldSchedules], m.maxSchedules()),

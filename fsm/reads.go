@@ -233,7 +233,7 @@ type Totals struct {
 
 func (m *machine) Totals() Totals {
 	return Totals{Jobs: m.jobs.Active, Final: m.jobs.Final, Claims: m.claims.Len(), Sessions: m.sessions.Len(), Queues: int(m.queuesThere()),
-		Users: m.users.Len(), Keys: m.keys.Len(), Bytes: m.bytes,
+		Users: m.users.Len(), Keys: int(m.idempotencyKeys()), Bytes: m.bytes,
 		Workers: len(m.byName), Enqueued: m.lastJob - m.skippedJobs, Claimed: m.lastClaim, Finished: m.finished}
 }
 

@@ -446,7 +446,7 @@ func TestKeptResultsSpareOtherUsers(t *testing.T) {
 		members, finished int
 		left              string // of Ben's finished jobs that nothing needs, and of Ana's members
 	}{
-		{"Ana keeps more", 0, 38, 5, "5 34"},
+		{"Ana keeps more than half", 0, 40, 5, "0 39"},
 		{"Ana exceeds her allowance", 5, 13, 30, "30 9"},
 		{"Ben has more", 0, 13, 30, "26 13"},
 	} {

@@ -131,6 +131,15 @@ const (
 	MaxSignalTimeoutMs = 30 * 24 * 60 * 60 * 1000
 )
 
+// How much of max_state_bytes, or of a byte quota, started work can take, in percent.
+const (
+	beginPercent    = 100 // for a job's first step or child, and for output
+	continuePercent = 125 // for another attempt of every job; beyond it, of only a few
+	savePercent     = 150 // for a checkpoint or a child
+	// Those few are one for each bytesPerFinisher of the limit, so their checkpoints take at most an eighth.
+	bytesPerFinisher = 8 * MaxCheckpointBytes
+)
+
 // Limits of what a handler's replay needs.
 const (
 	// MaxReplayRecords and MaxReplayBytes bound the errors, waits and saved output of one job. Output
@@ -302,6 +311,18 @@ const (
 	// A holder can use the reserve while it has at most a tenth of that, or at most leastLittle.
 	littleDivisor = 10
 	leastLittle   = 2
+	// Since format version 10, eviction protects these parts: records without values up to an eighth;
+	// failures up to an eighth, or together with needed results up to a third; needed results up to half.
+	recordsDivisor      = 8
+	failuresDivisor     = 8
+	withNeededDivisor   = 3
+	neededResultDivisor = 2
+	// Among users who each have at most a tenth of a key's successes, or a hundredth of its failures,
+	// age decides.
+	lightSuccessesDivisor = 10
+	lightFailuresDivisor  = 100
+	// Started work always has an eighth in which to begin.
+	startedDivisor = 8
 	// keyAnswersShare: a key's stored answers can take a sixteenth.
 	keyAnswersShare = 16
 )
@@ -323,6 +344,7 @@ const (
 	followUpBytes          = 128
 	gateOverhead           = 512
 	idempotencyKeyOverhead = 256
+	keyDigestBytes         = 80
 	scheduleOverhead       = 768
 	waitingTickBytes       = 96
 	tickOverhead           = 256
@@ -339,6 +361,7 @@ const (
 const (
 	DefaultAffinityWaitMs  = 30_000
 	DefaultHoldAfterMs     = 30_000
+	DefaultKeyLifetimeMs   = keyLife // of an idempotency key
 	DefaultMaxKeys         = 100_000 // of a limit
 	DefaultMaxPauseMs      = 3_600_000
 	DefaultOutputBytes     = 1 << 20 // that are kept of one job
@@ -360,6 +383,8 @@ const (
 	defaultMaxQueues            = 10_000
 	defaultMaxUsers             = 1_000_000
 	defaultMaxIdempotencyKeys   = 1_000_000
+	// raisedMaxIdempotencyKeys replaces that default with format version 10.
+	raisedMaxIdempotencyKeys = 4_000_000
 
 	// defaultMisfireGraceMs applies unless the schedule's period is longer.
 	defaultMisfireGraceMs = 60_000
@@ -386,8 +411,14 @@ const (
 	// leastKept is how long a finished job is kept at least, whatever the settings say. A caller
 	// that waits for it learns its outcome, also when its node fails and it asks another.
 	leastKept = 10_000
-	// keyLife is how long an idempotency key is kept. It outlives its job.
+	// keyLife is how long an idempotency key is kept. It outlives its job. Since format version 10
+	// this is a default.
 	keyLife = 24 * 60 * 60 * 1000
+	// A job whose checkpoints would have no space waits postponeMs, and postponeEachMs for each
+	// scheduled job of its queue, up to maxPostponeMs. So a large backlog returns at a steady rate.
+	postponeMs     = 10_000
+	postponeEachMs = 20
+	maxPostponeMs  = 300_000
 	// idleLife is how long an idle user is remembered: 30 days.
 	idleLife = 30 * 24 * 60 * 60 * 1000
 )
@@ -460,6 +491,7 @@ const (
 	expiredError     = "expired: no attempt started before the deadline of start_within"
 	neverSealedError = "expired: the batch was not sealed within 24 hours"
 	signalLimitError = "the job cannot wait for a signal, because it has reached the limit of its checkpoints"
+	postponedError   = "postponed until other jobs finish: their checkpoints have used up "
 	shortenedMark    = "\n[truncated]"
 
 	// The errors of lost attempts, since format version 9.

@@ -86,6 +86,7 @@ func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 		if q.Settings == nil {
 			q.Settings = &logv1.QueueSettings{}
 		}
+		m.loadDepth(q)
 		m.queues.Load(q.GetName(), q)
 		return err
 	case kindUser:
@@ -129,9 +130,7 @@ func (m *machine) loadMore(k kind, body []byte) error {
 		m.loadAnswer(a.GetSession(), answer{a.GetNumber(), r.short()})
 		return nil
 	case kindKey:
-		r, err := decode(body, &logv1.KeyRecord{})
-		m.keys.Load(r.GetUser()+"\x00"+r.GetKey(), r)
-		return err
+		return m.loadKey(body)
 	case kindTurn:
 		t, err := decode(body, &logv1.TurnRecord{})
 		m.turns.Load(turn{user: t.GetUser(), line: t.GetLine(), fence: t.GetFence()})
@@ -195,9 +194,10 @@ func (m *machine) rebuild() error {
 		m.bytes += keyBytes(id)
 		return true
 	})
+	m.bytes += m.keyLog.bytes()
 	m.rebuildStalled()
 	err := m.rebuildIsolation()
-	m.owners.rank()
+	m.rankOwners()
 	m.batch = current{}
 	return err
 }
@@ -262,8 +262,8 @@ func (r *restoring) enlist(rec *jobRec) error {
 			m.countKept(rec, 1)
 		} else {
 			m.history.Set(stamp{j.FinishedMs, j.Id})
-			q.history.Set(stamp{j.FinishedMs, j.Id})
-			m.owners.count(j, m.keptBytes(rec), 1)
+			q.shelfOf(j).Set(stamp{j.FinishedMs, j.Id})
+			m.countHistory(rec, 1)
 		}
 		m.ledger.countFinished(rec, 1)
 		return nil
@@ -466,6 +466,10 @@ func reopen(m *machine, o Reopening) (*machine, error) {
 	}
 	if err := n.carryOver(o); err != nil {
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
+	}
+	if m.rules < formatFull && n.rules >= formatFull {
+		n.adoptClasses()
+		n.raiseKeyLimit()
 	}
 	if m.rules < RepairRules && n.rules >= RepairRules {
 		n.adoptLinks()

@@ -10,11 +10,10 @@ func (m *machine) runRetention() {
 		if !ok || first.at > m.wall {
 			break
 		}
-		oldest, _ := m.liveQueue(first.name).history.Min()
-		left -= m.deleteJob(oldest.id)
+		left -= m.expireJob(m.nextExpiry(m.liveQueue(first.name)).job)
 	}
 	for m.crowded() {
-		m.owners.rank()
+		m.rankOwners()
 		id, at, ok := m.nextEviction()
 		if !ok || at > m.wall {
 			break
@@ -35,6 +34,10 @@ func (m *machine) runRetention() {
 func (m *machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 	if !m.crowded() {
 		return 0, 0, false
+	}
+	if m.rules >= formatFull {
+		v := m.nextVictim()
+		return v.job, v.at, v != noVictim
 	}
 	if m.rules >= formatBounds {
 		return m.nextOwnedEviction()
@@ -74,26 +77,52 @@ func (m *machine) crowded() bool {
 
 func (m *machine) shortOfBytes() bool { return m.excess(m.bytes, m.settings.GetMaxStateBytes()) > 0 }
 
+// isPressed reports whether details are not worth their space. Since format version 10, a state that
+// is full of history does not count, because that is the normal condition of a busy cluster.
+func (m *machine) isPressed() bool {
+	return m.excess(m.bytes-m.classes.history(inBytes), m.settings.GetMaxStateBytes()) > 0
+}
+
 // excess is how much must be evicted. It keeps its distance from a large reserve too, in which
 // enqueues are refused earlier.
 func (m *machine) excess(used, most int64) int64 {
 	return used - (most - max(most/evictionDivisor, m.reserveOf(most)+most/reserveMarginDivisor))
 }
 
-// indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.
-func (m *machine) indexRetention(name string, q *queueLive) {
-	oldest, any := q.history.Min()
+// nextExpiry returns the job of a queue's history that retention deletes next. That is due
+// immediately if there are too many.
+func (m *machine) nextExpiry(q *queueLive) victim {
 	keepMs, keepJobs := m.settings.GetRetentionMs(), m.settings.GetRetentionJobs()
 	if own := q.rec.GetSettings(); own != nil {
 		keepMs, keepJobs = inherited(keepMs, own.RetentionMs), inherited(keepJobs, own.RetentionJobs)
 	}
-	at := later(oldest.at, keepMs)
-	if int64(q.history.Len()) > keepJobs {
-		at = math.MinInt64
+	expiry := func(oldest stamp, jobs int) victim {
+		if jobs == 0 {
+			return noVictim
+		}
+		at := later(oldest.at, keepMs)
+		if int64(jobs) > keepJobs {
+			at = math.MinInt64
+		}
+		if m.rules >= 6 {
+			at = max(at, later(oldest.at, leastKept))
+		}
+		return victim{oldest.id, at}
 	}
-	if m.rules >= 6 {
-		at = max(at, later(oldest.at, leastKept))
+	other, any := q.history.Min()
+	failure, anyFailure := q.failures.Min()
+	if m.rules >= formatFull {
+		return expiry(other, q.history.Len()).orEarlier(expiry(failure, q.failures.Len()))
 	}
+	if !any || anyFailure && stampLess(failure, other) {
+		other = failure
+	}
+	return expiry(other, q.historyLen())
+}
+
+// indexRetention sets the timer of nextExpiry.
+func (m *machine) indexRetention(name string, q *queueLive) {
+	at, any := m.nextExpiry(q).at, q.historyLen() > 0
 	if any == q.retained && at == q.retain {
 		return
 	}
@@ -106,14 +135,28 @@ func (m *machine) indexRetention(name string, q *queueLive) {
 	q.retain, q.retained = at, any
 }
 
+// expireJob is deleteJob for a job that nobody asked to delete.
+func (m *machine) expireJob(id uint64) (work int) {
+	rec := m.settledRecord(id)
+	m.noteRemoval(rec.Job, true)
+	return m.deleteRecord(rec)
+}
+
 // deleteJob forgets a job of the history and its output, and says how much work that was, of the bound of a batch.
-func (m *machine) deleteJob(id uint64) (work int) {
+func (m *machine) deleteJob(id uint64) (work int) { return m.deleteRecord(m.settledRecord(id)) }
+
+// settledRecord returns a record that is valid until the next call.
+func (m *machine) settledRecord(id uint64) *jobRec {
 	rec, ok := m.jobs.LookFinal(id, &m.deleting)
 	if !ok {
 		panic("broken invariant: the history names a job that is not final")
 	}
+	return rec
+}
+
+func (m *machine) deleteRecord(rec *jobRec) (work int) {
 	m.jobs.Drop(rec)
-	j := rec.Job
+	j, id := rec.Job, rec.Job.Id
 	for f := range rec.Finished {
 		m.finishes.drop(f.GetFence())
 	}

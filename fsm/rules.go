@@ -20,6 +20,7 @@ const (
 	formatFlow      = 8
 	formatBounds    = 9
 	formatReplay    = 10
+	formatFull      = 10
 )
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.

@@ -83,7 +83,7 @@ func (s *scheduleStep) flush() {
 }
 
 func (m *machine) keptTicks() int {
-	if m.shortOfBytes() {
+	if m.isPressed() {
 		return fewTicks
 	}
 	return mostTicks

@@ -22,7 +22,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the machine answers into t
 //
 // Besides the output, every batch of every script is applied to a twin and to a machine restored from the snapshot
 // before it; all three must have equal digests and sound invariants. A script without a line "rules" runs once under each of storedRules, and must
-// print the same. So must one that goes no further than rules 8 under the newest.
+// print the same. So must one that goes no further than rules 8 under the newest, up to a comment that begins with "Before rules 10".
 func TestScripts(t *testing.T) {
 	paths, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(paths) == 0 {
@@ -41,6 +41,7 @@ func TestScripts(t *testing.T) {
 				latest = "\nrules 8\n"
 			}
 			if newest := strings.Replace(string(text), latest, fmt.Sprintf("\nrules %d\n", fsm.Rules), 1); newest != string(text) && !*rewrite {
+				newest, _, _ = strings.Cut(newest, "# Before rules 10")
 				t.Run(name+"/newest", func(t *testing.T) { runScriptFile(t, path, []byte(newest), fsm.Rules) })
 			}
 			continue

@@ -343,25 +343,39 @@ func (i *insight) candidates(f *JobFilter) (ids []uint64, direct bool) {
 
 // keyHolder returns the ID of the user's job with an idempotency key, or 0.
 func (i *insight) keyHolder(user, key string) uint64 {
-	k, _ := i.keys.Get(user + "\x00" + key)
-	return k.GetJob()
+	job, _ := i.findKey(user + "\x00" + key)
+	return job
 }
 
 // keyHolders is keyHolder for every user. complete is false if there are too many users.
 func (i *insight) keyHolders(key string) (ids []uint64, complete bool) {
 	from := ""
 	for range maxKeyUsers + 1 {
-		var first *logv1.KeyRecord
-		i.keys.Ascend(from, func(_ string, k *logv1.KeyRecord) bool { first = k; return false })
-		if first == nil {
+		user, any := i.nextKeyUser(from)
+		if !any {
 			return ids, true
 		}
-		if id := i.keyHolder(first.GetUser(), key); id != 0 {
+		if id := i.keyHolder(user, key); id != 0 {
 			ids = append(ids, id)
 		}
-		from = first.GetUser() + "\x01"
+		from = user + "\x01"
 	}
 	return nil, false
+}
+
+// nextKeyUser returns the first user with an idempotency key whose name is not before from.
+func (i *insight) nextKeyUser(from string) (user string, any bool) {
+	i.keys.Ascend(from, func(_ string, k *logv1.KeyRecord) bool {
+		user, any = k.GetUser(), true
+		return false
+	})
+	i.keyLog.owners.Ascend(from, func(_ string, o keysOwned) bool {
+		if !any || o.user < user {
+			user, any = o.user, true
+		}
+		return false
+	})
+	return user, any
 }
 
 // walkIDs is walk for the given jobs. It sorts ids.

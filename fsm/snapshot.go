@@ -34,6 +34,7 @@ func (m *machine) Snapshot() *snapshot {
 	f.apiKeys, f.revoked, f.audit = m.apiKeys.Copy(), m.revoked.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
 	f.flowFacts, f.dependencyFacts, f.checkpoints = m.flowFacts.copy(), m.dependencyFacts.copy(), m.checkpoints.Copy()
+	f.keyLog, f.depths = m.keyLog.copy(), m.depths.Copy()
 	return &snapshot{f}
 }
 
@@ -66,7 +67,7 @@ func (s *snapshot) write(e *encoder) {
 		LastSession: s.lastSession, LastExclusion: s.lastExcluded, Finished: s.finished, Rules: headerRules(s.rules), Settings: s.settings,
 		LastSchedule: s.lastSchedule, LastTick: s.lastTick, SkippedJobs: s.skippedJobs, ClockSetMs: s.clockSet, KeyOffsets: s.keyOffsets,
 		ClusterId: s.clusterID, ClusterName: s.clusterName, RemovedNodes: s.removed, DeletedRevision: s.deletedRev})
-	s.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { return e.frame(kindQueue, q) })
+	s.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { return e.frame(kindQueue, s.withDepth(q)) })
 	user, job := &logv1.UserRecord{}, &logv1.JobRecord{} // used again: there may be a million of each
 	s.users.Scan(func(name string, since int64) bool {
 		user.Name, user.IdleSinceMs = name, since
@@ -88,6 +89,7 @@ func (s *snapshot) write(e *encoder) {
 		return e.frame(kindAnswer, &logv1.AnswerRecord{Session: session, Number: a.number, Hash: a.hash[:], Result: a.whole().result})
 	})
 	s.keys.Scan(func(_ string, k *logv1.KeyRecord) bool { return e.frame(kindKey, k) })
+	s.keyLog.write(e)
 	s.turns.Scan(func(t turn) bool {
 		return e.frame(kindTurn, &logv1.TurnRecord{User: t.user, Line: t.line, Fence: t.fence})
 	})

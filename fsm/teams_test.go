@@ -71,9 +71,10 @@ func (c *teams) reboot() {
 	c.m = m
 }
 
+// exist counts the jobs that still have their values.
 func (c *teams) exist(ids ...uint64) (n int) {
 	for _, id := range ids {
-		if _, ok := c.m.Job(fsm.JobID(id)); ok {
+		if j, ok := c.m.Job(fsm.JobID(id)); ok && !j.GetValuesDropped() {
 			n++
 		}
 	}

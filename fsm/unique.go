@@ -114,7 +114,7 @@ func (m *machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key unique
 	}
 	record, idempotencyKey := demand{party: m.partyOf(p, by, key.user), queue: key.queue}, keyOf(n)
 	if idempotencyKey != "" {
-		record.adds[heldIdempotencyKeys], record.adds[heldOtherBytes] = 1, keyBytes(idempotencyKey)
+		record.adds[heldIdempotencyKeys], record.adds[heldOtherBytes] = 1, m.newKeyBytes(idempotencyKey)
 	}
 	size := growth.adds[heldJobBytes] + growth.adds[heldOtherBytes] + record.adds[heldOtherBytes]
 	var refusal *logv1.Refusal

@@ -31,7 +31,7 @@ func (m *machine) Limits() []LimitUsage {
 	list := []LimitUsage{
 		{Limit: limitJobs, Used: int64(m.jobs.Len()), Most: s.GetMaxJobs()},
 		{Limit: limitBytes, Used: m.bytes, Most: s.GetMaxStateBytes()},
-		{Limit: limitIdempotencyKeys, Used: int64(m.keys.Len()), Most: s.GetMaxIdempotencyKeys()},
+		{Limit: limitIdempotencyKeys, Used: m.idempotencyKeys(), Most: s.GetMaxIdempotencyKeys()},
 		{Limit: limitQueues, Used: m.queuesThere(), Most: s.GetMaxQueues()},
 		{Limit: limitSchedules, Used: int64(m.schedules.Len()), Most: m.maxSchedules()},
 		{Limit: limitSessions, Used: int64(m.sessions.Len()), Most: s.GetMaxSessions()},

@@ -2940,7 +2940,9 @@ type Resume struct {
 	Costs     []*AttemptCost `protobuf:"bytes,12,rep,name=costs,proto3" json:"costs,omitempty"`
 	TotalCost int64          `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
 	// Since rules 10.
-	Replay        *Replay `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
+	Replay *Replay `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
+	// finishing: the job continues while others are postponed, because checkpoints are short of space.
+	Finishing     bool `protobuf:"varint,15,opt,name=finishing,proto3" json:"finishing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3071,6 +3073,13 @@ func (x *Resume) GetReplay() *Replay {
 		return x.Replay
 	}
 	return nil
+}
+
+func (x *Resume) GetFinishing() bool {
+	if x != nil {
+		return x.Finishing
+	}
+	return false
 }
 
 // Replay is what a job needs to take the same path again.
@@ -6777,8 +6786,10 @@ type Settings struct {
 	AffinityWaitMs *int64 `protobuf:"varint,22,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
 	// Since rules 9.
 	CertificatesNeedKey *bool `protobuf:"varint,23,opt,name=certificates_need_key,json=certificatesNeedKey,proto3,oneof" json:"certificates_need_key,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// idempotency_key_lifetime_ms; unset: 24 hours. Since rules 10.
+	IdempotencyKeyLifetimeMs *int64 `protobuf:"varint,24,opt,name=idempotency_key_lifetime_ms,json=idempotencyKeyLifetimeMs,proto3,oneof" json:"idempotency_key_lifetime_ms,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -6970,6 +6981,13 @@ func (x *Settings) GetCertificatesNeedKey() bool {
 		return *x.CertificatesNeedKey
 	}
 	return false
+}
+
+func (x *Settings) GetIdempotencyKeyLifetimeMs() int64 {
+	if x != nil && x.IdempotencyKeyLifetimeMs != nil {
+		return *x.IdempotencyKeyLifetimeMs
+	}
+	return 0
 }
 
 type SetSettings struct {
@@ -11568,7 +11586,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\xee\x03\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\x8c\x04\n" +
 	"\x06Resume\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
 	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
@@ -11587,7 +11605,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05costs\x18\f \x03(\v2\x1c.fairlane.log.v1.AttemptCostR\x05costs\x12\x1d\n" +
 	"\n" +
 	"total_cost\x18\r \x01(\x03R\ttotalCost\x12/\n" +
-	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\"\xd6\x01\n" +
+	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\x12\x1c\n" +
+	"\tfinishing\x18\x0f \x01(\bR\tfinishing\"\xd6\x01\n" +
 	"\x06Replay\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x04R\x04last\x12\x18\n" +
 	"\asettled\x18\x02 \x01(\x04R\asettled\x12\x18\n" +
@@ -11899,7 +11918,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
 	"\a_paused\"!\n" +
 	"\vDeleteQueue\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xbe\v\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xa2\f\n" +
 	"\bSettings\x12=\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -11927,7 +11946,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x12max_bytes_per_user\x18\x14 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
 	"\x0freserve_percent\x18\x15 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
 	"\x10affinity_wait_ms\x18\x16 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01\x127\n" +
-	"\x15certificates_need_key\x18\x17 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01B\x0f\n" +
+	"\x15certificates_need_key\x18\x17 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01\x12B\n" +
+	"\x1bidempotency_key_lifetime_ms\x18\x18 \x01(\x03H\x16R\x18idempotencyKeyLifetimeMs\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -11950,7 +11970,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x13_max_bytes_per_userB\x12\n" +
 	"\x10_reserve_percentB\x13\n" +
 	"\x11_affinity_wait_msB\x18\n" +
-	"\x16_certificates_need_key\"D\n" +
+	"\x16_certificates_need_keyB\x1e\n" +
+	"\x1c_idempotency_key_lifetime_ms\"D\n" +
 	"\vSetSettings\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"\xab\x01\n" +
 	"\aSetNode\x12\x0e\n" +

@@ -872,9 +872,14 @@ type QueueRecord struct {
 	// creator is set for a queue that an enqueue made. Since rules 8.
 	Creator *Owner `protobuf:"bytes,5,opt,name=creator,proto3" json:"creator,omitempty"`
 	// paused_by_team is true if a key with allow_pause set the pause. Since format version 9.
-	PausedByTeam  bool `protobuf:"varint,6,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PausedByTeam bool `protobuf:"varint,6,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
+	// Of the jobs that finished from these times on, retention and eviction have removed no record, no
+	// values, and no failure. They are set only in a snapshot. Since format version 10.
+	JobsSinceMs     int64 `protobuf:"varint,7,opt,name=jobs_since_ms,json=jobsSinceMs,proto3" json:"jobs_since_ms,omitempty"`
+	ValuesSinceMs   int64 `protobuf:"varint,8,opt,name=values_since_ms,json=valuesSinceMs,proto3" json:"values_since_ms,omitempty"`
+	FailuresSinceMs int64 `protobuf:"varint,9,opt,name=failures_since_ms,json=failuresSinceMs,proto3" json:"failures_since_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QueueRecord) Reset() {
@@ -947,6 +952,27 @@ func (x *QueueRecord) GetPausedByTeam() bool {
 		return x.PausedByTeam
 	}
 	return false
+}
+
+func (x *QueueRecord) GetJobsSinceMs() int64 {
+	if x != nil {
+		return x.JobsSinceMs
+	}
+	return 0
+}
+
+func (x *QueueRecord) GetValuesSinceMs() int64 {
+	if x != nil {
+		return x.ValuesSinceMs
+	}
+	return 0
+}
+
+func (x *QueueRecord) GetFailuresSinceMs() int64 {
+	if x != nil {
+		return x.FailuresSinceMs
+	}
+	return 0
 }
 
 // Owner is the user and the API key (empty: none) against which something counts.
@@ -1801,7 +1827,10 @@ type KeyRecord struct {
 	Job    uint64                 `protobuf:"varint,4,opt,name=job,proto3" json:"job,omitempty"`
 	MadeMs int64                  `protobuf:"varint,5,opt,name=made_ms,json=madeMs,proto3" json:"made_ms,omitempty"`
 	// by is the API key that made it. Since rules 8.
-	By            string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
+	// digest replaces key in a record that was made under rules 10 or later: the first 16 bytes of the
+	// SHA-256 of user, NUL and key. Its hash has 8 bytes. These records come last, oldest first.
+	Digest        []byte `protobuf:"bytes,7,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1876,6 +1905,13 @@ func (x *KeyRecord) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *KeyRecord) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
 }
 
 type TurnRecord struct {
@@ -4899,14 +4935,17 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\tKeyOffset\x12\x1b\n" +
 	"\tafter_job\x18\x01 \x01(\x04R\bafterJob\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\xe7\x01\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\xdf\x02\n" +
 	"\vQueueRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
 	"\x06paused\x18\x03 \x01(\bR\x06paused\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x120\n" +
 	"\acreator\x18\x05 \x01(\v2\x16.fairlane.log.v1.OwnerR\acreator\x12$\n" +
-	"\x0epaused_by_team\x18\x06 \x01(\bR\fpausedByTeam\"-\n" +
+	"\x0epaused_by_team\x18\x06 \x01(\bR\fpausedByTeam\x12\"\n" +
+	"\rjobs_since_ms\x18\a \x01(\x03R\vjobsSinceMs\x12&\n" +
+	"\x0fvalues_since_ms\x18\b \x01(\x03R\rvaluesSinceMs\x12*\n" +
+	"\x11failures_since_ms\x18\t \x01(\x03R\x0ffailuresSinceMs\"-\n" +
 	"\x05Owner\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\"V\n" +
@@ -4979,14 +5018,15 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12/\n" +
-	"\x06result\x18\x04 \x01(\v2\x17.fairlane.log.v1.ResultR\x06result\"\x80\x01\n" +
+	"\x06result\x18\x04 \x01(\v2\x17.fairlane.log.v1.ResultR\x06result\"\x98\x01\n" +
 	"\tKeyRecord\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12\x10\n" +
 	"\x03job\x18\x04 \x01(\x04R\x03job\x12\x17\n" +
 	"\amade_ms\x18\x05 \x01(\x03R\x06madeMs\x12\x0e\n" +
-	"\x02by\x18\x06 \x01(\tR\x02by\"J\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\x12\x16\n" +
+	"\x06digest\x18\a \x01(\fR\x06digest\"J\n" +
 	"\n" +
 	"TurnRecord\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
