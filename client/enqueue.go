@@ -49,7 +49,7 @@ func RunAt(t time.Time) EnqueueOption {
 	return func(j *fairlanev1.NewJob) { j.RunAtMs = t.UnixMilli() }
 }
 
-// IdempotencyKey deduplicates enqueues. For 24 hours, enqueueing the same job again with the same
+// IdempotencyKey deduplicates enqueues. For 24 hours by default, enqueueing the same job again with the same
 // user and key returns the original job, and enqueueing a different job fails with [ErrKeyReused].
 // The key is at most 256 bytes.
 func IdempotencyKey(key string) EnqueueOption {

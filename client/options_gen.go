@@ -35,7 +35,7 @@ func QueueRetention(value time.Duration) QueueOption {
 }
 
 // QueueRetentionJobs sets the retention_jobs option.
-// Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000.
+// Maximum number of failed jobs, and of other finished jobs, kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000.
 func QueueRetentionJobs(value int64) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.RetentionJobs = &value })
 }

@@ -66,12 +66,6 @@ func loadThroughFailover(t *testing.T, path string, count int, flags ...string) 
 	c := harness.Start(t, harness.Options{Plain: true})
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
-	if *fromFull && len(flags) > 0 { // the reserve leaves one client 950,000 keys by default
-		raise := commandAs(t, c, harness.RoleOperator, "cluster", "settings", "set", "max_idempotency_keys=2000000")
-		if err := raise.Run(); err != nil {
-			t.Fatal(err, raise.Stderr)
-		}
-	}
 	load := commandAs(t, c, harness.RoleClient, append([]string{"enqueue", "draw", "--from", path, "--user-field", "owner"}, flags...)...)
 	out, err := load.StdoutPipe()
 	if err != nil {

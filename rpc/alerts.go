@@ -96,7 +96,7 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 		return selected(f.Schedule.GetTemplate().GetQueue()) && c.CoversSchedule(f.Schedule)
 	})
 	now.Evicted = filtered(loads, maxSubjects, func(q fsm.QueueLoad) bool {
-		return q.Evictions.Jobs > 0 && now.ClockMs-q.Evictions.LastMs < explain.EvictedForMs && seesQuota(c, fsm.QuotaUse{Of: "queue", Name: q.Name})
+		return explain.LostWork(q.Evictions, now.ClockMs) != "" && seesQuota(c, fsm.QuotaUse{Of: "queue", Name: q.Name})
 	})
 	now.Quotas = filtered(s.fullQuotas(), maxSubjects, func(q fsm.QuotaUse) bool { return selected(q.Name) && seesQuota(c, q) })
 

@@ -55,7 +55,7 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 		return nil, notYours(ctx, "job")
 	}
 	out := &v1.ListPrerequisitesResponse{}
-	limit, bytes, last := cmp.Or(int(r.GetLimit()), usualPage), 0, fsm.JobID(0)
+	limit, bytes, last, dropped := cmp.Or(int(r.GetLimit()), usualPage), 0, fsm.JobID(0), 0
 	addFrom := func(m *fsm.Machine, one *logv1.Job) bool {
 		listed := convert.JobSummary(one)
 		if !seesAll && !ownJob(ctx, one) { // before it is measured: the page's length tells nothing of what is hidden
@@ -63,11 +63,15 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 		} else if r.GetResults() {
 			listed.Result = m.JobResult(fsm.JobID(one.GetId()))
 		}
-		if bytes += sizeInJSON(listed); len(out.Jobs) == limit || len(out.Jobs) > 0 && bytes > maxPageBytes {
+		if bytes += sizeInJSON(listed); len(out.Jobs)+dropped == limit || len(out.Jobs) > 0 && bytes > maxPageBytes {
 			out.NextAfterId = uint64(last)
 			return false
 		}
-		out.Jobs, last = append(out.Jobs, listed), fsm.OriginOf(one)
+		if last = fsm.OriginOf(one); r.GetResults() && listed.GetValuesDropped() {
+			dropped++
+		} else {
+			out.Jobs = append(out.Jobs, listed)
+		}
 		return true
 	}
 	s.node.View(func(m *fsm.Machine) {
@@ -81,5 +85,6 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 			out.Missing = m.Prerequisites(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
 		}
 	})
+	out.Missing += uint64(dropped)
 	return out, nil
 }

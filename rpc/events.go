@@ -303,8 +303,8 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 		if err := s.inTurn(ctx, func() { job, at = s.jobAt(r.GetId()) }); err != nil {
 			return err
 		}
-		if job == nil {
-			return rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+		if job == nil || job.GetValuesDropped() {
+			return jobGone(r.GetId(), job)
 		}
 		if resuming {
 			first = job

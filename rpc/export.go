@@ -31,6 +31,12 @@ func (s *server) exportJobs(ctx context.Context, r *v1.ExportJobsRequest) (*v1.E
 	}
 	caller, held := access.From(ctx), s.heldBy(ctx)
 	out := &v1.ExportJobsResponse{Index: insight.Index()}
+	gap := filter
+	_, gap.Within = visibleTo(ctx)
+	out.GapQueue, out.GapUntilMs = insight.Gap(gap)
+	if !r.GetAllowDropped() {
+		filter.Skip = (*logv1.Job).GetValuesDropped
+	}
 	limit, bytes := cmp.Or(int(r.GetLimit()), maxPage), 0
 	next := insight.Each(filter, func(job *logv1.Job) bool {
 		var exported *v1.Job

@@ -172,12 +172,22 @@ func (s *server) getJob(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, e
 		effective, adjusted = m.Effective(fsm.JobID(r.GetId()))
 		out.Index = m.AppliedIndex()
 	})
-	if job == nil {
-		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+	if job == nil || job.GetValuesDropped() && !r.GetAllowDropped() {
+		return nil, jobGone(r.GetId(), job)
 	}
 	out.Job, out.Adjustments = convert.JobAnswer(job), explain.Adjustments(adjusted)
 	out.EffectiveLimits, _ = convert.LimitsAnswer(effective)
 	return out, nil
+}
+
+// jobGone is the error for a job that does not exist (nil), or whose values were dropped. Both have
+// the same reason, because no released client would notice that a result is missing from a job.
+func jobGone(id uint64, dropped *logv1.Job) error {
+	if dropped == nil {
+		return rpcerr.New(rpcerr.UnknownJob, "job", number(id))
+	}
+	state := strings.ToLower(strings.TrimPrefix(dropped.GetState().String(), "STATE_"))
+	return rpcerr.New(rpcerr.UnknownJob, "job", number(id), "dropped", state)
 }
 
 // getJobOnly is getJob without the effective values, which Wait does not return.
@@ -185,8 +195,8 @@ var getJobOnly = lookup(checkJobID, (*server).getJobOnly, (*peer).Get)
 
 func (s *server) getJobOnly(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
 	job, index := s.readJob(r.GetId())
-	if job == nil {
-		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+	if job == nil || job.GetValuesDropped() {
+		return nil, jobGone(r.GetId(), job)
 	}
 	return &v1.GetResponse{Job: convert.JobAnswer(job), Index: index}, nil
 }
@@ -269,8 +279,8 @@ func (s *server) endWait(ctx context.Context, id, least uint64) (*v1.WaitRespons
 			return nil, err
 		}
 		return &v1.WaitResponse{Job: got.GetJob(), Index: got.GetIndex()}, nil
-	case job == nil:
-		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(id))
+	case job == nil || job.GetValuesDropped():
+		return nil, jobGone(id, job)
 	}
 	return &v1.WaitResponse{Job: convert.JobAnswer(job), Index: index}, nil
 }

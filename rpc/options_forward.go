@@ -19,6 +19,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = fsm.AddLimitRules
 	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {
 		needs = compat.ColdStartVersion
+	} else if r, ok := request.(*v1.SetSettingsRequest); ok && compat.SetsKeyLifetime(r.GetSettings()) {
+		needs = compat.KeyLifetimeVersion
 	} else if r, ok := request.(*v1.SetSettingsRequest); ok && compat.SetsCertificates(r.GetSettings()) {
 		needs = compat.CertificatesVersion
 	} else if r, ok := request.(interface{ GetFilter() *v1.JobFilter }); ok && compat.ByFinishTime(r.GetFilter()) {

@@ -177,7 +177,12 @@ type outputReader struct {
 func (o *outputReader) next() (message *v1.StreamOutputResponse, more bool, err error) {
 	piece, following, known := o.look()
 	if !known {
-		return nil, false, rpcerr.New(rpcerr.UnknownJob, "job", number(o.job))
+		return nil, false, jobGone(o.job, nil)
+	}
+	if piece.End == 0 && isFinal(v1.JobState(piece.State)) {
+		if job, _ := o.readJob(o.job); job.GetValuesDropped() {
+			return nil, false, jobGone(o.job, job)
+		}
 	}
 	message = &v1.StreamOutputResponse{Attempt: piece.Attempt, Offset: piece.Offset, Skipped: piece.Skipped, Data: bytes.Join(piece.Data, nil),
 		Resumable: piece.Resumes}

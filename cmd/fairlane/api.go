@@ -272,6 +272,11 @@ func (a *app) checkSupported(ctx context.Context, settings proto.Message) error 
 		message = compat.ColdStartTooOld
 		drops, err = compat.DropsColdStart(ctx, s, status)
 	case *fairlanev1.Settings:
+		if compat.SetsKeyLifetime(s) {
+			message = compat.KeyLifetimeTooOld
+			drops, err = compat.DropsKeyLifetime(ctx, status)
+			break
+		}
 		message = compat.CertificatesTooOld
 		drops, err = compat.DropsCertificates(ctx, s, status)
 	}

@@ -42,6 +42,7 @@ const (
 	exitJobTimedOut  = 6 // job wait: timed out
 
 	exitDiffers = 7 // schedule put --dry-run --exit-code: there would be changes
+	exitGap     = 8 // job list --export --fail-on-gap: jobs may have been deleted
 
 	exitFatal  = 70  // a node that must not run any longer; supervisors do not restart it
 	exitAgain  = 75  // a node that ended by itself and may be started again

@@ -39,6 +39,7 @@ func newJobListCmd(a *app) *cobra.Command {
 	before := list.Flags().Uint64("before", 0, "show only jobs with an ID lower than this, to get the next page")
 	maxScan := list.Flags().Int32("max-scan", 0, "stop with a partial result if a page is not full after scanning this many jobs, at most 1000000 (default: search all jobs)")
 	export := list.Flags().String("export", "", "print the jobs with their payloads and results in this `format`: csv, csv-full (with costs and parents) or jsonl; exports all matching jobs unless you pass --limit")
+	failOnGap := list.Flags().Bool("fail-on-gap", false, "with --export and --finished-since, exit with status 8 after the export if jobs of that range may have been deleted")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *limit < 1 || *limit > mostListed {
 			return usagef("--limit %d: expected 1 to %d", *limit, mostListed)
@@ -51,11 +52,14 @@ func newJobListCmd(a *app) *cobra.Command {
 		if req.Filter, err = filter(); err != nil {
 			return err
 		}
+		if *failOnGap && !cmd.Flags().Changed("export") {
+			return usagef("--fail-on-gap needs --export")
+		}
 		if cmd.Flags().Changed("export") {
 			if !cmd.Flags().Changed("limit") {
 				*limit = math.MaxInt
 			}
-			return a.exportJobs(cmd.Context(), *export, req, *limit)
+			return a.exportJobs(cmd.Context(), *export, req, *limit, *failOnGap)
 		}
 		all, err := a.listJobs(cmd.Context(), req, *limit)
 		if err != nil {
@@ -118,13 +122,16 @@ func newJobGetCmd(a *app) *cobra.Command {
 
 The row "limits" has the options that the job was enqueued with, and "effective" the values that the
 current settings give it. A row "adjusted" appears for each value that a queue's ceiling or another
-option changed. A running attempt keeps the lease and timeout that it started with.`,
+option changed. A running attempt keeps the lease and timeout that it started with.
+
+If a nearly full cluster has dropped the job's payload and result, the table says so. With -o json the
+command then fails, so that a script never reads an empty result.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID(args[0])
 			if err != nil {
 				return err
 			}
-			return show(cmd, a, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: id},
+			return show(cmd, a, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: id, AllowDropped: a.output != outputJSON},
 				func(w io.Writer, res *fairlanev1.GetResponse) { jobDetails(w, res) })
 		},
 	}
@@ -212,6 +219,10 @@ func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
 	optional(w, "tracestate", j.GetTrace().GetTracestate())
 	if j.GetError() != "" {
 		row(w, "error", strconv.Quote(j.GetError()))
+	}
+	if j.GetValuesDropped() {
+		row(w, "dropped", "the payload, result and output, because the cluster was nearly full")
+		return
 	}
 	payload := []byte(j.GetJson())
 	if len(payload) == 0 {

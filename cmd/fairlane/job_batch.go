@@ -121,7 +121,7 @@ func (r *resultReader) each(ctx context.Context, take func(*fairlanev1.Job) erro
 		if err != nil {
 			return 0, false, err
 		}
-		r.next, r.missing, r.index = page.GetNextAfterId(), page.GetMissing(), page.GetIndex()
+		r.next, r.missing, r.index = page.GetNextAfterId(), max(r.missing, page.GetMissing()), page.GetIndex()
 		for _, job := range page.GetJobs() {
 			if err := take(job); err != nil {
 				return 0, false, err

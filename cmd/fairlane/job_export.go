@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -43,6 +44,9 @@ func exportValues(j *fairlanev1.Job) []any {
 	}
 	payloadEncoding, payload := exportBytes(append([]byte(j.GetJson()), j.GetData()...))
 	resultEncoding, result := exportBytes(j.GetResult())
+	if j.GetValuesDropped() {
+		payloadEncoding, resultEncoding = "dropped", "dropped"
+	}
 	var totalCost any
 	costs, parent := json.RawMessage("{}"), ""
 	if j != nil && j.TotalCost != nil {
@@ -147,7 +151,7 @@ func beginExport(out *bufio.Writer, format string) (func(io.Writer, []any) error
 }
 
 // exportJobs writes up to limit jobs with their payloads and results, newest first.
-func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int) (err error) {
+func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int, failOnGap bool) (err error) {
 	stdout, flush := a.streamOut()
 	e := &exporter{app: a, out: bufio.NewWriterSize(stdout, 64<<10)}
 	if e.write, err = beginExport(e.out, format); err != nil {
@@ -162,6 +166,15 @@ func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.Lis
 	if e.omitted > 0 {
 		a.note("%d jobs were omitted: they belong to other users, or were deleted during the export", e.omitted)
 	}
+	if e.gapQueue == "" {
+		return nil
+	}
+	gap := fmt.Sprintf("the export may have a gap: jobs of queue %s that finished before %s were deleted by retention or eviction. "+
+		"Export more often, or keep more jobs: see docs/howto/archive-jobs.md", e.gapQueue, instant(e.gapUntilMs))
+	if failOnGap {
+		return &exitError{exitGap, errors.New(gap)}
+	}
+	a.note("%s", gap)
 	return nil
 }
 
@@ -173,7 +186,9 @@ type exporter struct {
 	// Of the goroutine that reads.
 	pages         chan []*fairlanev1.Job
 	read, omitted int
-	oldNode       bool // a node did not know ExportJobs
+	oldNode       bool   // a node did not know ExportJobs
+	gapQueue      string // as of the last page, which has the oldest jobs
+	gapUntilMs    int64
 }
 
 // run reads the next page while it writes the current one.
@@ -219,12 +234,13 @@ func (e *exporter) readPage(ctx context.Context, filter *fairlanev1.JobFilter, b
 	}
 	page, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.ExportJobsResponse, error) {
 		return call(ctx, e.app, exportsOf, fairlanev1connect.ExportServiceClient.ExportJobs,
-			&fairlanev1.ExportJobsRequest{Filter: filter, BeforeId: before, Limit: int32(limit)})
+			&fairlanev1.ExportJobsRequest{Filter: filter, BeforeId: before, Limit: int32(limit), AllowDropped: true})
 	})
 	if page, err = ifSupported(page, err); err != nil {
 		return 0, err
 	}
 	if page != nil {
+		e.gapQueue, e.gapUntilMs = page.GetGapQueue(), page.GetGapUntilMs()
 		return page.GetNextBeforeId(), e.send(ctx, page.GetJobs())
 	}
 	if compat.ByFinishTime(filter) { // a list can be stale, which would leave a gap in an archive

@@ -37,6 +37,14 @@ func TestExportResults(t *testing.T) {
 	}
 }
 
+func TestExportMarksDroppedValues(t *testing.T) {
+	var line strings.Builder
+	err := exportJSON(&line, exportValues(&fairlanev1.Job{ValuesDropped: true}))
+	if err != nil || strings.Count(line.String(), `_encoding":"dropped"`) != 2 {
+		t.Errorf("%s, %v", &line, err)
+	}
+}
+
 func TestExportedLineIsLikeOtherJSONOutput(t *testing.T) {
 	const odd = "<a>\x1b\u009b\u2028\"\\\n"
 	values := exportValues(&fairlanev1.Job{Id: 1, Kind: odd, Error: odd, Labels: map[string]string{odd: odd}, Result: []byte("[1,\n\"<\u009b\"]")})

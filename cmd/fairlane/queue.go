@@ -57,17 +57,25 @@ func allQueues(ctx context.Context, a *app) (*fairlanev1.ListQueuesResponse, err
 
 func newQueueGetCmd(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "get QUEUE", Short: "Show a queue's job counts and settings", Args: cobra.ExactArgs(1),
+		Use: "get QUEUE", Short: "Show a queue's job counts, settings and how far back its history goes", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.GetQueue, &fairlanev1.GetQueueRequest{Name: args[0]},
 				func(w io.Writer, res *fairlanev1.GetQueueResponse) {
 					queueTable(w, res.GetQueue())
 					row(w)
 					row(w, "live claims", res.GetQueue().GetLiveClaims())
+					historyRows(w, res.GetQueue().GetHistory())
 					queueSettings(w, res.GetQueue().GetSettings())
 				})
 		},
 	}
+}
+
+// historyRows says how far back a queue's finished jobs are complete, once something was removed.
+func historyRows(w io.Writer, h *fairlanev1.QueueHistory) {
+	optional(w, "all jobs since", instant(h.GetJobsSinceMs()))
+	optional(w, "all results since", instant(h.GetValuesSinceMs()))
+	optional(w, "all failures since", instant(h.GetFailuresSinceMs()))
 }
 
 func newQueueSetCmd(a *app) *cobra.Command {

@@ -93,7 +93,7 @@ groups:
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="jobs_evicted"})
         for: 1m
         annotations:
-          summary: A nearly full state deleted finished jobs of queue {{ $labels.queue }} before their retention ended.
+          summary: A nearly full state deleted failed jobs or needed results of queue {{ $labels.queue }} before their retention ended.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#the-state-is-full
       - alert: FairlaneQuotaFillingUp
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="quota_full"})

@@ -18,7 +18,7 @@ var Conditions = []Condition{
 	{Kind: "node_away"},
 	{Kind: "disk_low", Check: "cluster"},
 	{Kind: "state_full", Check: "cluster"},
-	{Kind: "jobs_evicted", Check: "cluster"},
+	{Kind: "jobs_evicted", Check: "queue"},
 	{Kind: "node_unhealthy"},
 	{Kind: "certificate_ends"},
 	{Kind: "certificate_bypass"},

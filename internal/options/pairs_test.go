@@ -31,7 +31,7 @@ var interactions = map[string]string{
 	"max_running max_running_per_user":                          "separate bounds; job why names the one that blocks a job",
 	"max_jobs max_bytes max_jobs_per_user max_bytes_per_user max_state_bytes max_queues max_users max_sessions max_schedules " +
 		"max_idempotency_keys reserve_percent": "separate bounds; a refusal names the one that was reached",
-	"auth certificates_need_key create_queues hold_after worker_backoff cold_start zone start end group coordinator description queue user idempotency_key labels " +
+	"auth certificates_need_key create_queues hold_after worker_backoff cold_start zone start end group coordinator description queue user idempotency_key idempotency_key_lifetime labels " +
 		"backoff_factor_percent exclusion_window needs after when batch open max_output_bytes": "no other option changes these values",
 }
 

@@ -45,7 +45,8 @@ func listResponse(s *sight, r *v1.ListResponse) *v1.ListResponse {
 }
 
 func exportJobsResponse(s *sight, r *v1.ExportJobsResponse) *v1.ExportJobsResponse {
-	return &v1.ExportJobsResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex()}
+	return &v1.ExportJobsResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex(),
+		GapQueue: s.queue(r.GetGapQueue()), GapUntilMs: r.GetGapUntilMs()}
 }
 
 func watchJobResponse(s *sight, r *v1.WatchJobResponse) *v1.WatchJobResponse {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/shell"
 )
@@ -14,7 +15,9 @@ const (
 	// Finished jobs normally fill the state until they are evicted, so they raise a warning only
 	// within evictionMarginPercent of the reserve. That is above the level at which eviction starts.
 	evictionMarginPercent = 5
-	// EvictedForMs is how long an eviction raises an alert.
+	// fillingPercent is enough for a warning if the current rate will use up the rest.
+	fillingPercent = 50
+	// EvictedForMs is how long the eviction of a failure or of a needed result raises an alert.
 	EvictedForMs = 3_600_000
 
 	// A node needs space for a snapshot and for its log. diskMarginBytes more than twice the state
@@ -30,7 +33,8 @@ const (
 func fullAlerts(s *Situation) (list []*v1.Alert) {
 	for _, u := range s.Capacities {
 		open := max(u.Most-u.Reserve, 1) // requests are refused from here on
-		if (u.Used-u.Evictable)*100/open < NearlyFullPercent && u.Used < open-u.Most/(100/evictionMarginPercent) {
+		filling := u.Expected > open && u.Used*100/open >= fillingPercent
+		if !filling && (u.Used-u.Evictable)*100/open < NearlyFullPercent && u.Used < open-u.Most/(100/evictionMarginPercent) {
 			continue
 		}
 		alert := &v1.Alert{
@@ -40,6 +44,10 @@ func fullAlerts(s *Situation) (list []*v1.Alert) {
 		}
 		if u.Reserve > 0 {
 			alert.Detail += fmt.Sprintf(" From %d%%, only users and API keys that hold little of it can add more.", (open*100+u.Most/2)/u.Most)
+		}
+		if filling {
+			alert.Detail += fmt.Sprintf(" At the rate of the last hour it needs %d, so enqueues with a key will be refused. "+
+				"Raise the limit, or shorten idempotency_key_lifetime.", u.Expected)
 		}
 		if u.Administrative {
 			alert.Detail = fmt.Sprintf("The maximum of %d is fixed. Delete those that you do not need.", u.Most)
@@ -51,13 +59,25 @@ func fullAlerts(s *Situation) (list []*v1.Alert) {
 	return list
 }
 
+// LostWork names what recent evictions have cost, or returns "". Evicting old successes is normal.
+func LostWork(e fsm.Evictions, nowMs int64) string {
+	recent := func(ms int64) bool { return ms != 0 && nowMs-ms < EvictedForMs }
+	switch {
+	case recent(e.LastNeededMs):
+		return "Results that other jobs need"
+	case recent(e.LastFailureMs):
+		return "Failed jobs"
+	}
+	return ""
+}
+
 func evictionAlerts(s *Situation) (list []*v1.Alert) {
 	for _, q := range s.Evicted {
 		list = append(list, &v1.Alert{
 			Level: warning, Kind: "jobs_evicted", Queue: q.Name,
-			Title: fmt.Sprintf("Finished jobs of queue %s were deleted before their retention ended.", q.Name),
-			Detail: "The cluster state is nearly full, so it evicts the finished jobs of whoever holds the most. " +
-				"Return smaller results, or ask an operator to shorten a retention or raise the limit: see fairlane cluster usage.",
+			Title: fmt.Sprintf("%s were deleted from queue %s before their retention ended.", LostWork(q.Evictions, s.ClockMs), q.Name),
+			Detail: "The cluster state is nearly full. Delete the failed jobs that you have dealt with, put large values into a store, " +
+				"or ask an operator to raise the limit: see fairlane cluster usage.",
 		})
 	}
 	return list

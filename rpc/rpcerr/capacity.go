@@ -98,7 +98,7 @@ func (p params) full() (things, todo string) {
 	case "max_sessions":
 		return things, "Reuse one client for many requests, and close it afterwards: an idle session takes several minutes to expire. Or " + raise
 	case "max_idempotency_keys":
-		return things, "Idempotency keys are kept for 24 hours. Enqueue without one, or " + raise
+		return things, "Idempotency keys are kept for idempotency_key_lifetime, by default 24 hours. Shorten that, enqueue without a key, or " + raise
 	case "job_ids":
 		return "job IDs", "Job IDs stay below 2^53 and this cluster has used them all. Move new work to a new cluster."
 	case "nodes":
@@ -164,11 +164,11 @@ func (p params) quota() (things, todo string) {
 	case "max_bytes":
 		things, todo = "bytes of unfinished jobs", "Wait for jobs to finish, cancel some, or send a smaller payload."
 		value = "SIZE" // the refused job can be larger than any multiple of the quota
-	case "max_bytes_for_checkpoints": // an allowance beside max_bytes, and of the same size
+	case "max_bytes_for_checkpoints": // an allowance beside max_bytes, and in proportion to it
 		things, todo = "bytes in the checkpoints of unfinished jobs", "Wait for such jobs to finish, cancel some, or save smaller values."
 		quota, value = "max_bytes", "SIZE"
 	case "max_idempotency_keys":
-		todo = "Idempotency keys are kept for 24 hours, so enqueue without one."
+		todo = "Idempotency keys are kept for 24 hours by default, so enqueue without one."
 	case "max_queues":
 		todo = "Use an existing queue, or ask an operator to delete one: fairlane queue delete QUEUE."
 	case "max_schedules":

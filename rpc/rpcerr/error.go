@@ -268,6 +268,9 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == UnknownJob && values["option"] != "" {
 		rest = referenceTemplate
 	}
+	if e.Reason == UnknownJob && values["dropped"] != "" {
+		rest = droppedTemplate
+	}
 	if e.Reason == NotPermitted && values["team_key"] != "" {
 		rest = allowPauseTemplate
 	}

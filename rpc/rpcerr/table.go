@@ -119,6 +119,10 @@ const restoreTemplate = "the outcome of this restore is unknown: {why}. Check fa
 const referenceTemplate = "job {job}, which the option {option} names, was not found among the jobs of this job's user that you can access. " +
 	"Nothing was enqueued. Check the ID, and enqueue both jobs for the same user. A finished job can be named only until its retention expires."
 
+// droppedTemplate is the sentence of UnknownJob for a job of which only the record is left.
+const droppedTemplate = "job {job} has finished ({dropped}), but its payload, result and output were dropped because the cluster is nearly full. " +
+	"fairlane job get {job} shows its record. Read results sooner, put large ones into a store, or raise max_state_bytes."
+
 // AfterLists is the field of TooLarge when the jobs of one request name too many prerequisites.
 const AfterLists = "the total length of options.after"
 
@@ -177,7 +181,7 @@ var Table = []Entry{
 	{NumberReused, "FL1215", connect.CodeAlreadyExists, false,
 		"request number {number} of session {session} was already used for a different request. Nothing was changed. Give every request a new number, and reuse a number only to retry the same request."},
 	{KeyReused, "FL1216", connect.CodeAlreadyExists, false,
-		"idempotency key {key} was already used for a different job of the same user. Nothing was enqueued. Use a new key, or send exactly the same job. A key can be reused after 24 hours."},
+		"idempotency key {key} was already used for a different job of the same user. Nothing was enqueued. Use a new key, or send exactly the same job. A key can be reused once it has expired, by default after 24 hours."},
 	{UniqueConflict, "FL1217", connect.CodeAlreadyExists, false,
 		"unique key {unique} is held by another job[ (job {job})] that does not satisfy this job's option {option}, so it cannot stand in for this job. Nothing was enqueued. Use a different key, or enqueue the job again once the key is free."},
 	{UnknownQueue, "FL1301", connect.CodeNotFound, false,

@@ -502,6 +502,8 @@ export interface ExportJobsResponse {
   jobs?: Job[];
   nextBeforeId?: string;
   index?: string;
+  gapQueue?: string;
+  gapUntilMs?: string;
 }
 
 export interface FailureGroup {
@@ -686,6 +688,7 @@ export interface Job {
   totalCost?: string;
   attemptCosts?: Record<string, string>;
   replayRecords?: number;
+  valuesDropped?: boolean;
 }
 
 export interface JobCheckpoint {
@@ -1294,6 +1297,7 @@ export interface Queue {
   demand?: string;
   withinColdStart?: boolean;
   pausedByTeam?: boolean;
+  history?: QueueHistory;
 }
 
 export interface QueueCounts {
@@ -1305,6 +1309,12 @@ export interface QueueCounts {
   timedOut?: string;
   cancelled?: string;
   retrying?: string;
+}
+
+export interface QueueHistory {
+  jobsSinceMs?: string;
+  valuesSinceMs?: string;
+  failuresSinceMs?: string;
 }
 
 // prettier-ignore
@@ -1573,6 +1583,7 @@ export interface Settings {
   reservePercent?: number;
   affinityWaitMs?: string;
   certificatesNeedKey?: boolean;
+  idempotencyKeyLifetimeMs?: string;
 }
 
 export interface SignalJobResponse {

@@ -100,7 +100,7 @@ func PositionOf(r *logv1.Result) *v1.Position {
 func JobAnswer(job *logv1.Job) *v1.Job {
 	out := JobSummary(job)
 	out.Result, out.Trace = job.GetResult(), traceContextAnswer(job.GetTrace())
-	if job.GetPayloadIsJson() {
+	if job.GetPayloadIsJson() && !job.GetValuesDropped() {
 		out.Payload = &v1.Job_Json{Json: string(job.GetPayload())}
 	} else if len(job.GetPayload()) > 0 {
 		out.Payload = &v1.Job_Data{Data: job.GetPayload()}
@@ -121,6 +121,7 @@ func JobSummary(job *logv1.Job) *v1.Job {
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
 		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(), AffinityIgnored: job.GetAffinityIgnored(),
 		Prerequisites: prerequisitesAnswer(job), Origin: job.GetLineage().GetOrigin(), SupersededBy: job.GetLineage().GetSupersededBy(),
+		ValuesDropped: job.GetValuesDropped(),
 	}
 	out.Limits, out.Options = LimitsAnswer(job.GetLimits())
 	if r := job.GetResume(); r != nil {
@@ -162,6 +163,9 @@ func QueueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
 	out := QueueAnswer(status.Queue)
 	out.Users, out.LiveClaims, out.OldestWaitMs = status.Users, status.LiveClaims, status.OldestWaitMs
 	out.Counts.Retrying = status.Retrying
+	if h := status.History; h != (fsm.HistoryDepth{}) {
+		out.History = &v1.QueueHistory{JobsSinceMs: h.JobsSinceMs, ValuesSinceMs: h.ValuesSinceMs, FailuresSinceMs: h.FailuresSinceMs}
+	}
 	return out
 }
 

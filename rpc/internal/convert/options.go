@@ -110,6 +110,7 @@ func SettingsAnswer(s *logv1.Settings) *v1.Settings {
 		MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules),
 		HoldAfterMs: proto.Int64(fsm.DefaultHoldAfterMs), WorkerBackoffMs: proto.Int64(fsm.DefaultWorkerBackoffMs),
 		AffinityWaitMs: proto.Int64(fsm.DefaultAffinityWaitMs), CertificatesNeedKey: proto.Bool(false),
+		IdempotencyKeyLifetimeMs: proto.Int64(fsm.DefaultKeyLifetimeMs),
 	}
 	out := CopyFields(defaults, s)
 	out.Limits, out.Options = LimitsAnswer(s.GetLimits())

@@ -26,7 +26,7 @@ export interface EnqueueOptions {
   delayMs?: number;
   /** Earliest time at which the job can run; cannot be combined with a delay. */
   runAt?: Date;
-  /** Deduplication key: for 24 hours, enqueueing the same job again with this key and user returns the original job, and a different job is rejected. */
+  /** Deduplication key: for 24 hours by default, enqueueing the same job again with this key and user returns the original job, and a different job is rejected. */
   idempotencyKey?: string;
   /** Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue. */
   insertFront?: boolean;
@@ -120,7 +120,7 @@ export interface QueueOptions {
   maxRunningPerUser?: number;
   /** How long finished jobs are kept; each is kept for at least 10s. Inherited if not set; a new cluster uses 24h. */
   retentionMs?: number;
-  /** Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000. */
+  /** Maximum number of failed jobs, and of other finished jobs, kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000. */
   retentionJobs?: number;
   /** How long smaller jobs can pass a job that does not fit, before a worker holds room for it; also how long a job can hold a limit of its user while it waits for another limit; 0 means no holds. Inherited if not set; a new cluster uses 30s. */
   holdAfterMs?: number;

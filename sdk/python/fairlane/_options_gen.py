@@ -50,7 +50,7 @@ class Options(TypedDict, total=False):
     run_at: datetime
     """Earliest time at which the job can run; cannot be combined with a delay."""
     idempotency_key: str
-    """Deduplication key: for 24 hours, enqueueing the same job again with this key and user returns the original job, and a different job is rejected."""
+    """Deduplication key: for 24 hours by default, enqueueing the same job again with this key and user returns the original job, and a different job is rejected."""
     insert_front: bool
     """Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue."""
     memory: int
@@ -121,7 +121,7 @@ class OptionArguments(TypedDict, total=False):
     run_at: datetime | None
     """Earliest time at which the job can run; cannot be combined with a delay."""
     idempotency_key: str | None
-    """Deduplication key: for 24 hours, enqueueing the same job again with this key and user returns the original job, and a different job is rejected."""
+    """Deduplication key: for 24 hours by default, enqueueing the same job again with this key and user returns the original job, and a different job is rejected."""
     insert_front: bool | None
     """Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue."""
     memory: int | None
@@ -217,7 +217,7 @@ class QueueSettings(TypedDict, total=False):
     retention: Duration
     """How long finished jobs are kept; each is kept for at least 10s. Inherited if not set; a new cluster uses 24h."""
     retention_jobs: int
-    """Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000."""
+    """Maximum number of failed jobs, and of other finished jobs, kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000."""
     hold_after: Duration
     """How long smaller jobs can pass a job that does not fit, before a worker holds room for it; also how long a job can hold a limit of its user while it waits for another limit; 0 means no holds. Inherited if not set; a new cluster uses 30s."""
     affinity_wait: Duration

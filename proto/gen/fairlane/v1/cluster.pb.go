@@ -1040,8 +1040,11 @@ type Settings struct {
 	// too, while auth is on. It does not affect certificates that are bound to a key. Only admins can
 	// change it. It needs format version 9.
 	CertificatesNeedKey *bool `protobuf:"varint,24,opt,name=certificates_need_key,json=certificatesNeedKey,proto3,oneof" json:"certificates_need_key,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// idempotency_key_lifetime_ms is how long an idempotency key is kept after the first enqueue. The
+	// default is 24 hours. A change applies to existing keys too. It needs format version 10.
+	IdempotencyKeyLifetimeMs *int64 `protobuf:"varint,25,opt,name=idempotency_key_lifetime_ms,json=idempotencyKeyLifetimeMs,proto3,oneof" json:"idempotency_key_lifetime_ms,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -1240,6 +1243,13 @@ func (x *Settings) GetCertificatesNeedKey() bool {
 		return *x.CertificatesNeedKey
 	}
 	return false
+}
+
+func (x *Settings) GetIdempotencyKeyLifetimeMs() int64 {
+	if x != nil && x.IdempotencyKeyLifetimeMs != nil {
+		return *x.IdempotencyKeyLifetimeMs
+	}
+	return 0
 }
 
 type GetSettingsRequest struct {
@@ -4662,7 +4672,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aclaimed\x18\b \x01(\x04R\aclaimed\x12\x1a\n" +
 	"\bfinished\x18\t \x01(\x04R\bfinished\x12*\n" +
 	"\x03own\x18\n" +
-	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xed\v\n" +
+	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xd1\f\n" +
 	"\bSettings\x12>\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -4691,7 +4701,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x12max_bytes_per_user\x18\x15 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
 	"\x0freserve_percent\x18\x16 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
 	"\x10affinity_wait_ms\x18\x17 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01\x127\n" +
-	"\x15certificates_need_key\x18\x18 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01B\x0f\n" +
+	"\x15certificates_need_key\x18\x18 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01\x12B\n" +
+	"\x1bidempotency_key_lifetime_ms\x18\x19 \x01(\x03H\x16R\x18idempotencyKeyLifetimeMs\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -4714,7 +4725,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x13_max_bytes_per_userB\x12\n" +
 	"\x10_reserve_percentB\x13\n" +
 	"\x11_affinity_wait_msB\x18\n" +
-	"\x16_certificates_need_key\"\x14\n" +
+	"\x16_certificates_need_keyB\x1e\n" +
+	"\x1c_idempotency_key_lifetime_ms\"\x14\n" +
 	"\x12GetSettingsRequest\"^\n" +
 	"\x13GetSettingsResponse\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.fairlane.v1.SettingsR\bsettings\x12\x14\n" +

@@ -243,7 +243,8 @@ type ListPrerequisitesResponse struct {
 	// next_after_id is the after_id for the next page, or 0 on the last page.
 	NextAfterId uint64 `protobuf:"varint,2,opt,name=next_after_id,json=nextAfterId,proto3" json:"next_after_id,omitempty"`
 	// missing is the number of prerequisites, on all pages, that have been deleted; see
-	// docs/features/dependencies-and-batches.md#kept-results.
+	// docs/features/dependencies-and-batches.md#kept-results. With results, a job with values_dropped is
+	// not listed, and counts as missing on the page on which it would be.
 	Missing       uint64 `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
 	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -30,7 +30,9 @@ type ExportJobsRequest struct {
 	BeforeId uint64 `protobuf:"varint,2,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
 	// limit is the page size. The default and maximum is 1000. A page also stays below 1 MiB, unless
 	// its only job is larger.
-	Limit         int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// allow_dropped also returns the jobs with values_dropped, which are otherwise omitted.
+	AllowDropped  bool `protobuf:"varint,4,opt,name=allow_dropped,json=allowDropped,proto3" json:"allow_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -86,6 +88,13 @@ func (x *ExportJobsRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ExportJobsRequest) GetAllowDropped() bool {
+	if x != nil {
+		return x.AllowDropped
+	}
+	return false
+}
+
 type ExportJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// jobs are as Get returns them, newest first.
@@ -94,7 +103,12 @@ type ExportJobsResponse struct {
 	// or empty and still have a next page.
 	NextBeforeId uint64 `protobuf:"varint,2,opt,name=next_before_id,json=nextBeforeId,proto3" json:"next_before_id,omitempty"`
 	// index is the log index at which the page was read.
-	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	// gap_queue is set if retention or eviction may have deleted jobs that finished at or after
+	// filter.finished_from_ms. It is the queue whose history is shortest, and gap_until_ms is the finish
+	// time from which on that is complete. Both are unset without finished_from_ms.
+	GapQueue      string `protobuf:"bytes,4,opt,name=gap_queue,json=gapQueue,proto3" json:"gap_queue,omitempty"`
+	GapUntilMs    int64  `protobuf:"varint,5,opt,name=gap_until_ms,json=gapUntilMs,proto3" json:"gap_until_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -150,19 +164,37 @@ func (x *ExportJobsResponse) GetIndex() uint64 {
 	return 0
 }
 
+func (x *ExportJobsResponse) GetGapQueue() string {
+	if x != nil {
+		return x.GapQueue
+	}
+	return ""
+}
+
+func (x *ExportJobsResponse) GetGapUntilMs() int64 {
+	if x != nil {
+		return x.GapUntilMs
+	}
+	return 0
+}
+
 var File_fairlane_v1_export_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_export_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/export.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"v\n" +
+	"\x18fairlane/v1/export.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\x9b\x01\n" +
 	"\x11ExportJobsRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x1b\n" +
 	"\tbefore_id\x18\x02 \x01(\x04R\bbeforeId\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"v\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12#\n" +
+	"\rallow_dropped\x18\x04 \x01(\bR\fallowDropped\"\xb5\x01\n" +
 	"\x12ExportJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12$\n" +
 	"\x0enext_before_id\x18\x02 \x01(\x04R\fnextBeforeId\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index2c\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x1b\n" +
+	"\tgap_queue\x18\x04 \x01(\tR\bgapQueue\x12 \n" +
+	"\fgap_until_ms\x18\x05 \x01(\x03R\n" +
+	"gapUntilMs2c\n" +
 	"\rExportService\x12R\n" +
 	"\n" +
 	"ExportJobs\x12\x1e.fairlane.v1.ExportJobsRequest\x1a\x1f.fairlane.v1.ExportJobsResponse\"\x03\x90\x02\x01BIZGgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1;fairlanev1b\x06proto3"

@@ -608,7 +608,8 @@ type NewJob struct {
 	DelayMs int64 `protobuf:"varint,8,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	// run_at_ms is the earliest time at which the job can be claimed, in Unix milliseconds.
 	RunAtMs int64 `protobuf:"varint,9,opt,name=run_at_ms,json=runAtMs,proto3" json:"run_at_ms,omitempty"`
-	// idempotency_key deduplicates enqueues of the same user for 24 hours. It is at most 256 bytes.
+	// idempotency_key deduplicates enqueues of the same user, by default for 24 hours. It is at most
+	// 256 bytes.
 	IdempotencyKey string     `protobuf:"bytes,10,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	Limits         *JobLimits `protobuf:"bytes,11,opt,name=limits,proto3" json:"limits,omitempty"`
 	// labels holds at most 16 labels. Keys and values are at most 128 bytes each.
@@ -1423,6 +1424,9 @@ type Job struct {
 	AttemptCosts map[int32]int64 `protobuf:"bytes,54,rep,name=attempt_costs,json=attemptCosts,proto3" json:"attempt_costs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// replay_records is the number of stored errors of steps, and waits.
 	ReplayRecords uint32 `protobuf:"varint,55,opt,name=replay_records,json=replayRecords,proto3" json:"replay_records,omitempty"`
+	// values_dropped is true if a nearly full cluster has removed the job's payload, result and output.
+	// See docs/quotas.md#eviction.
+	ValuesDropped bool `protobuf:"varint,56,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1851,6 +1855,13 @@ func (x *Job) GetReplayRecords() uint32 {
 		return x.ReplayRecords
 	}
 	return 0
+}
+
+func (x *Job) GetValuesDropped() bool {
+	if x != nil {
+		return x.ValuesDropped
+	}
+	return false
 }
 
 type isJob_Payload interface {
@@ -2603,8 +2614,10 @@ func (x *Position) GetPlace() uint32 {
 }
 
 type GetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// allow_dropped also returns a job with values_dropped, instead of failing with UNKNOWN_JOB.
+	AllowDropped  bool `protobuf:"varint,2,opt,name=allow_dropped,json=allowDropped,proto3" json:"allow_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2644,6 +2657,13 @@ func (x *GetRequest) GetId() uint64 {
 		return x.Id
 	}
 	return 0
+}
+
+func (x *GetRequest) GetAllowDropped() bool {
+	if x != nil {
+		return x.AllowDropped
+	}
+	return false
 }
 
 type GetResponse struct {
@@ -5643,7 +5663,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xbc\x0f\n" +
+	"\x14_exclusion_window_ms\"\xe3\x0f\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -5710,7 +5730,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"total_cost\x185 \x01(\x03H\x01R\ttotalCost\x88\x01\x01\x12G\n" +
 	"\rattempt_costs\x186 \x03(\v2\".fairlane.v1.Job.AttemptCostsEntryR\fattemptCosts\x12%\n" +
-	"\x0ereplay_records\x187 \x01(\rR\rreplayRecords\x1a9\n" +
+	"\x0ereplay_records\x187 \x01(\rR\rreplayRecords\x12%\n" +
+	"\x0evalues_dropped\x188 \x01(\bR\rvaluesDropped\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
@@ -5771,10 +5792,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05place\x18\x02 \x01(\rR\x05place\"\x1c\n" +
+	"\x05place\x18\x02 \x01(\rR\x05place\"A\n" +
 	"\n" +
 	"GetRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\xc5\x01\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12#\n" +
+	"\rallow_dropped\x18\x02 \x01(\bR\fallowDropped\"\xc5\x01\n" +
 	"\vGetResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12A\n" +

@@ -295,7 +295,10 @@ type Queue struct {
 	WithinColdStart bool `protobuf:"varint,12,opt,name=within_cold_start,json=withinColdStart,proto3" json:"within_cold_start,omitempty"`
 	// paused_by_team is true if a key with allow_pause paused the queue, so that such a key can
 	// resume it. It is false for an operator's pause.
-	PausedByTeam  bool `protobuf:"varint,13,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
+	PausedByTeam bool `protobuf:"varint,13,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
+	// history says how far back the queue's finished jobs are complete. It is unset if retention and
+	// eviction have removed nothing since the cluster reached format version 10.
+	History       *QueueHistory `protobuf:"bytes,14,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +424,78 @@ func (x *Queue) GetPausedByTeam() bool {
 	return false
 }
 
+func (x *Queue) GetHistory() *QueueHistory {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// QueueHistory has finish times from which on retention and eviction have removed nothing. Older jobs
+// may or may not exist. 0 means that nothing was removed at all.
+type QueueHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// jobs_since_ms applies to the records of all jobs.
+	JobsSinceMs int64 `protobuf:"varint,1,opt,name=jobs_since_ms,json=jobsSinceMs,proto3" json:"jobs_since_ms,omitempty"`
+	// values_since_ms applies to their payloads, results and output.
+	ValuesSinceMs int64 `protobuf:"varint,2,opt,name=values_since_ms,json=valuesSinceMs,proto3" json:"values_since_ms,omitempty"`
+	// failures_since_ms applies to failed and timed-out jobs, and to those that a prerequisite cancelled.
+	FailuresSinceMs int64 `protobuf:"varint,3,opt,name=failures_since_ms,json=failuresSinceMs,proto3" json:"failures_since_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *QueueHistory) Reset() {
+	*x = QueueHistory{}
+	mi := &file_fairlane_v1_queue_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueHistory) ProtoMessage() {}
+
+func (x *QueueHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_queue_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueHistory.ProtoReflect.Descriptor instead.
+func (*QueueHistory) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *QueueHistory) GetJobsSinceMs() int64 {
+	if x != nil {
+		return x.JobsSinceMs
+	}
+	return 0
+}
+
+func (x *QueueHistory) GetValuesSinceMs() int64 {
+	if x != nil {
+		return x.ValuesSinceMs
+	}
+	return 0
+}
+
+func (x *QueueHistory) GetFailuresSinceMs() int64 {
+	if x != nil {
+		return x.FailuresSinceMs
+	}
+	return 0
+}
+
 type QueueCounts struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Scheduled int64                  `protobuf:"varint,1,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
@@ -439,7 +514,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[2]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +526,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[2]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +539,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueueCounts) GetScheduled() int64 {
@@ -543,7 +618,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[3]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +630,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[3]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +643,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListQueuesRequest) GetAfterName() string {
@@ -629,7 +704,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[4]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +716,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[4]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +729,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -701,7 +776,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[5]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +788,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[5]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +801,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetQueueRequest) GetName() string {
@@ -746,7 +821,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[6]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +833,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[6]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +846,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetQueueResponse) GetQueue() *Queue {
@@ -799,7 +874,7 @@ type SetQueueRequest struct {
 
 func (x *SetQueueRequest) Reset() {
 	*x = SetQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[7]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +886,7 @@ func (x *SetQueueRequest) String() string {
 func (*SetQueueRequest) ProtoMessage() {}
 
 func (x *SetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[7]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +899,7 @@ func (x *SetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueueRequest.ProtoReflect.Descriptor instead.
 func (*SetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetQueueRequest) GetName() string {
@@ -862,7 +937,7 @@ type SetQueueResponse struct {
 
 func (x *SetQueueResponse) Reset() {
 	*x = SetQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[8]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -874,7 +949,7 @@ func (x *SetQueueResponse) String() string {
 func (*SetQueueResponse) ProtoMessage() {}
 
 func (x *SetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[8]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -887,7 +962,7 @@ func (x *SetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueueResponse.ProtoReflect.Descriptor instead.
 func (*SetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetQueueResponse) GetQueue() *Queue {
@@ -927,7 +1002,7 @@ type UncoveredJobs struct {
 
 func (x *UncoveredJobs) Reset() {
 	*x = UncoveredJobs{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1014,7 @@ func (x *UncoveredJobs) String() string {
 func (*UncoveredJobs) ProtoMessage() {}
 
 func (x *UncoveredJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1027,7 @@ func (x *UncoveredJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncoveredJobs.ProtoReflect.Descriptor instead.
 func (*UncoveredJobs) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UncoveredJobs) GetLimit() string {
@@ -992,7 +1067,7 @@ type PauseQueueRequest struct {
 
 func (x *PauseQueueRequest) Reset() {
 	*x = PauseQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1004,7 +1079,7 @@ func (x *PauseQueueRequest) String() string {
 func (*PauseQueueRequest) ProtoMessage() {}
 
 func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1017,7 +1092,7 @@ func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueRequest.ProtoReflect.Descriptor instead.
 func (*PauseQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PauseQueueRequest) GetName() string {
@@ -1036,7 +1111,7 @@ type PauseQueueResponse struct {
 
 func (x *PauseQueueResponse) Reset() {
 	*x = PauseQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1048,7 +1123,7 @@ func (x *PauseQueueResponse) String() string {
 func (*PauseQueueResponse) ProtoMessage() {}
 
 func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1061,7 +1136,7 @@ func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueResponse.ProtoReflect.Descriptor instead.
 func (*PauseQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PauseQueueResponse) GetPosition() *Position {
@@ -1080,7 +1155,7 @@ type ResumeQueueRequest struct {
 
 func (x *ResumeQueueRequest) Reset() {
 	*x = ResumeQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1092,7 +1167,7 @@ func (x *ResumeQueueRequest) String() string {
 func (*ResumeQueueRequest) ProtoMessage() {}
 
 func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1105,7 +1180,7 @@ func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueRequest.ProtoReflect.Descriptor instead.
 func (*ResumeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ResumeQueueRequest) GetName() string {
@@ -1124,7 +1199,7 @@ type ResumeQueueResponse struct {
 
 func (x *ResumeQueueResponse) Reset() {
 	*x = ResumeQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1211,7 @@ func (x *ResumeQueueResponse) String() string {
 func (*ResumeQueueResponse) ProtoMessage() {}
 
 func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1224,7 @@ func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueResponse.ProtoReflect.Descriptor instead.
 func (*ResumeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ResumeQueueResponse) GetPosition() *Position {
@@ -1168,7 +1243,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1255,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1268,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteQueueRequest) GetName() string {
@@ -1212,7 +1287,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1299,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1312,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteQueueResponse) GetPosition() *Position {
@@ -1263,7 +1338,7 @@ type ListQueueUsersRequest struct {
 
 func (x *ListQueueUsersRequest) Reset() {
 	*x = ListQueueUsersRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1275,7 +1350,7 @@ func (x *ListQueueUsersRequest) String() string {
 func (*ListQueueUsersRequest) ProtoMessage() {}
 
 func (x *ListQueueUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1288,7 +1363,7 @@ func (x *ListQueueUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueueUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListQueueUsersRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListQueueUsersRequest) GetName() string {
@@ -1330,7 +1405,7 @@ type ListQueueUsersResponse struct {
 
 func (x *ListQueueUsersResponse) Reset() {
 	*x = ListQueueUsersResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1417,7 @@ func (x *ListQueueUsersResponse) String() string {
 func (*ListQueueUsersResponse) ProtoMessage() {}
 
 func (x *ListQueueUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1430,7 @@ func (x *ListQueueUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueueUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListQueueUsersResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListQueueUsersResponse) GetUsers() []*QueueUser {
@@ -1400,7 +1475,7 @@ type QueueUser struct {
 
 func (x *QueueUser) Reset() {
 	*x = QueueUser{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1487,7 @@ func (x *QueueUser) String() string {
 func (*QueueUser) ProtoMessage() {}
 
 func (x *QueueUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1500,7 @@ func (x *QueueUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueUser.ProtoReflect.Descriptor instead.
 func (*QueueUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *QueueUser) GetUser() string {
@@ -1494,7 +1569,7 @@ type PreviewOrderRequest struct {
 
 func (x *PreviewOrderRequest) Reset() {
 	*x = PreviewOrderRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1581,7 @@ func (x *PreviewOrderRequest) String() string {
 func (*PreviewOrderRequest) ProtoMessage() {}
 
 func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1594,7 @@ func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderRequest.ProtoReflect.Descriptor instead.
 func (*PreviewOrderRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PreviewOrderRequest) GetQueue() string {
@@ -1570,7 +1645,7 @@ type PreviewOrderResponse struct {
 
 func (x *PreviewOrderResponse) Reset() {
 	*x = PreviewOrderResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1657,7 @@ func (x *PreviewOrderResponse) String() string {
 func (*PreviewOrderResponse) ProtoMessage() {}
 
 func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1670,7 @@ func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderResponse.ProtoReflect.Descriptor instead.
 func (*PreviewOrderResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewOrderResponse) GetJobs() []*PreviewedJob {
@@ -1634,7 +1709,7 @@ type PastTurn struct {
 
 func (x *PastTurn) Reset() {
 	*x = PastTurn{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1721,7 @@ func (x *PastTurn) String() string {
 func (*PastTurn) ProtoMessage() {}
 
 func (x *PastTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1734,7 @@ func (x *PastTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastTurn.ProtoReflect.Descriptor instead.
 func (*PastTurn) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PastTurn) GetJob() uint64 {
@@ -1731,7 +1806,7 @@ type PreviewedJob struct {
 
 func (x *PreviewedJob) Reset() {
 	*x = PreviewedJob{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1818,7 @@ func (x *PreviewedJob) String() string {
 func (*PreviewedJob) ProtoMessage() {}
 
 func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1831,7 @@ func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewedJob.ProtoReflect.Descriptor instead.
 func (*PreviewedJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PreviewedJob) GetId() uint64 {
@@ -1854,7 +1929,7 @@ type WatchQueueRequest struct {
 
 func (x *WatchQueueRequest) Reset() {
 	*x = WatchQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +1941,7 @@ func (x *WatchQueueRequest) String() string {
 func (*WatchQueueRequest) ProtoMessage() {}
 
 func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +1954,7 @@ func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueRequest.ProtoReflect.Descriptor instead.
 func (*WatchQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchQueueRequest) GetName() string {
@@ -1909,7 +1984,7 @@ type WatchQueueResponse struct {
 
 func (x *WatchQueueResponse) Reset() {
 	*x = WatchQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1996,7 @@ func (x *WatchQueueResponse) String() string {
 func (*WatchQueueResponse) ProtoMessage() {}
 
 func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2009,7 @@ func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueResponse.ProtoReflect.Descriptor instead.
 func (*WatchQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchQueueResponse) GetQueue() *Queue {
@@ -1999,7 +2074,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
 	"\x11_affinity_wait_msB\x10\n" +
-	"\x0e_cold_start_ms\"\xd7\x03\n" +
+	"\x0e_cold_start_ms\"\x8c\x04\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -2016,8 +2091,13 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	" \x01(\bR\x05stuck\x12\x1b\n" +
 	"\x06demand\x18\v \x01(\x03H\x00R\x06demand\x88\x01\x01\x12*\n" +
 	"\x11within_cold_start\x18\f \x01(\bR\x0fwithinColdStart\x12$\n" +
-	"\x0epaused_by_team\x18\r \x01(\bR\fpausedByTeamB\t\n" +
-	"\a_demand\"\xec\x01\n" +
+	"\x0epaused_by_team\x18\r \x01(\bR\fpausedByTeam\x123\n" +
+	"\ahistory\x18\x0e \x01(\v2\x19.fairlane.v1.QueueHistoryR\ahistoryB\t\n" +
+	"\a_demand\"\x86\x01\n" +
+	"\fQueueHistory\x12\"\n" +
+	"\rjobs_since_ms\x18\x01 \x01(\x03R\vjobsSinceMs\x12&\n" +
+	"\x0fvalues_since_ms\x18\x02 \x01(\x03R\rvaluesSinceMs\x12*\n" +
+	"\x11failures_since_ms\x18\x03 \x01(\x03R\x0ffailuresSinceMs\"\xec\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x03R\apending\x12\x18\n" +
@@ -2159,84 +2239,86 @@ func file_fairlane_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_fairlane_v1_queue_proto_goTypes = []any{
 	(QueueMode)(0),                 // 0: fairlane.v1.QueueMode
 	(*QueueSettings)(nil),          // 1: fairlane.v1.QueueSettings
 	(*Queue)(nil),                  // 2: fairlane.v1.Queue
-	(*QueueCounts)(nil),            // 3: fairlane.v1.QueueCounts
-	(*ListQueuesRequest)(nil),      // 4: fairlane.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),     // 5: fairlane.v1.ListQueuesResponse
-	(*GetQueueRequest)(nil),        // 6: fairlane.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),       // 7: fairlane.v1.GetQueueResponse
-	(*SetQueueRequest)(nil),        // 8: fairlane.v1.SetQueueRequest
-	(*SetQueueResponse)(nil),       // 9: fairlane.v1.SetQueueResponse
-	(*UncoveredJobs)(nil),          // 10: fairlane.v1.UncoveredJobs
-	(*PauseQueueRequest)(nil),      // 11: fairlane.v1.PauseQueueRequest
-	(*PauseQueueResponse)(nil),     // 12: fairlane.v1.PauseQueueResponse
-	(*ResumeQueueRequest)(nil),     // 13: fairlane.v1.ResumeQueueRequest
-	(*ResumeQueueResponse)(nil),    // 14: fairlane.v1.ResumeQueueResponse
-	(*DeleteQueueRequest)(nil),     // 15: fairlane.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),    // 16: fairlane.v1.DeleteQueueResponse
-	(*ListQueueUsersRequest)(nil),  // 17: fairlane.v1.ListQueueUsersRequest
-	(*ListQueueUsersResponse)(nil), // 18: fairlane.v1.ListQueueUsersResponse
-	(*QueueUser)(nil),              // 19: fairlane.v1.QueueUser
-	(*PreviewOrderRequest)(nil),    // 20: fairlane.v1.PreviewOrderRequest
-	(*PreviewOrderResponse)(nil),   // 21: fairlane.v1.PreviewOrderResponse
-	(*PastTurn)(nil),               // 22: fairlane.v1.PastTurn
-	(*PreviewedJob)(nil),           // 23: fairlane.v1.PreviewedJob
-	(*WatchQueueRequest)(nil),      // 24: fairlane.v1.WatchQueueRequest
-	(*WatchQueueResponse)(nil),     // 25: fairlane.v1.WatchQueueResponse
-	(*JobLimits)(nil),              // 26: fairlane.v1.JobLimits
-	(*JobOptions)(nil),             // 27: fairlane.v1.JobOptions
-	(*Repeat)(nil),                 // 28: fairlane.v1.Repeat
-	(*Position)(nil),               // 29: fairlane.v1.Position
+	(*QueueHistory)(nil),           // 3: fairlane.v1.QueueHistory
+	(*QueueCounts)(nil),            // 4: fairlane.v1.QueueCounts
+	(*ListQueuesRequest)(nil),      // 5: fairlane.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),     // 6: fairlane.v1.ListQueuesResponse
+	(*GetQueueRequest)(nil),        // 7: fairlane.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),       // 8: fairlane.v1.GetQueueResponse
+	(*SetQueueRequest)(nil),        // 9: fairlane.v1.SetQueueRequest
+	(*SetQueueResponse)(nil),       // 10: fairlane.v1.SetQueueResponse
+	(*UncoveredJobs)(nil),          // 11: fairlane.v1.UncoveredJobs
+	(*PauseQueueRequest)(nil),      // 12: fairlane.v1.PauseQueueRequest
+	(*PauseQueueResponse)(nil),     // 13: fairlane.v1.PauseQueueResponse
+	(*ResumeQueueRequest)(nil),     // 14: fairlane.v1.ResumeQueueRequest
+	(*ResumeQueueResponse)(nil),    // 15: fairlane.v1.ResumeQueueResponse
+	(*DeleteQueueRequest)(nil),     // 16: fairlane.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),    // 17: fairlane.v1.DeleteQueueResponse
+	(*ListQueueUsersRequest)(nil),  // 18: fairlane.v1.ListQueueUsersRequest
+	(*ListQueueUsersResponse)(nil), // 19: fairlane.v1.ListQueueUsersResponse
+	(*QueueUser)(nil),              // 20: fairlane.v1.QueueUser
+	(*PreviewOrderRequest)(nil),    // 21: fairlane.v1.PreviewOrderRequest
+	(*PreviewOrderResponse)(nil),   // 22: fairlane.v1.PreviewOrderResponse
+	(*PastTurn)(nil),               // 23: fairlane.v1.PastTurn
+	(*PreviewedJob)(nil),           // 24: fairlane.v1.PreviewedJob
+	(*WatchQueueRequest)(nil),      // 25: fairlane.v1.WatchQueueRequest
+	(*WatchQueueResponse)(nil),     // 26: fairlane.v1.WatchQueueResponse
+	(*JobLimits)(nil),              // 27: fairlane.v1.JobLimits
+	(*JobOptions)(nil),             // 28: fairlane.v1.JobOptions
+	(*Repeat)(nil),                 // 29: fairlane.v1.Repeat
+	(*Position)(nil),               // 30: fairlane.v1.Position
 }
 var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.QueueSettings.mode:type_name -> fairlane.v1.QueueMode
-	26, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
-	27, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
+	27, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
+	28, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
 	1,  // 3: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
-	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
-	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
-	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
-	3,  // 7: fairlane.v1.ListQueuesResponse.counts:type_name -> fairlane.v1.QueueCounts
-	2,  // 8: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	1,  // 9: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	28, // 10: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	2,  // 11: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	29, // 12: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	10, // 13: fairlane.v1.SetQueueResponse.uncovered:type_name -> fairlane.v1.UncoveredJobs
-	29, // 14: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	29, // 15: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	29, // 16: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
-	19, // 17: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	23, // 18: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	22, // 19: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 20: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 21: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 22: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 23: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	11, // 24: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	13, // 25: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	17, // 26: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	20, // 27: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	24, // 28: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	15, // 29: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 30: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 31: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 32: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	12, // 33: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	14, // 34: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	18, // 35: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	21, // 36: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	25, // 37: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	16, // 38: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	30, // [30:39] is the sub-list for method output_type
-	21, // [21:30] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	4,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
+	4,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
+	3,  // 6: fairlane.v1.Queue.history:type_name -> fairlane.v1.QueueHistory
+	2,  // 7: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
+	4,  // 8: fairlane.v1.ListQueuesResponse.counts:type_name -> fairlane.v1.QueueCounts
+	2,  // 9: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	1,  // 10: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
+	29, // 11: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	2,  // 12: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	30, // 13: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	11, // 14: fairlane.v1.SetQueueResponse.uncovered:type_name -> fairlane.v1.UncoveredJobs
+	30, // 15: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	30, // 16: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	30, // 17: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	20, // 18: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
+	24, // 19: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	23, // 20: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 21: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	5,  // 22: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	7,  // 23: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	9,  // 24: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	12, // 25: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	14, // 26: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	18, // 27: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	21, // 28: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	25, // 29: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	16, // 30: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	6,  // 31: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	8,  // 32: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	10, // 33: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	13, // 34: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	15, // 35: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	19, // 36: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	22, // 37: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	26, // 38: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	17, // 39: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	31, // [31:40] is the sub-list for method output_type
+	22, // [22:31] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }
@@ -2253,7 +2335,7 @@ func file_fairlane_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_queue_proto_rawDesc), len(file_fairlane_v1_queue_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
