@@ -135,7 +135,10 @@ const EditAndRetry = ({ job }: { job: Job }) => (
       createJob("JobControlService/RetryWithPayload", { id: job.id, ...parsePayload(edits) })
     }
   >
-    <p>This creates a new job with the same options and the payload below. Job {job.id} keeps its payload.</p>
+    <p>
+      This creates a new job with the same options and the payload below.{" "}
+      {job.valuesDropped ? "The original payload was dropped." : `Job ${job.id} keeps its payload.`}
+    </p>
     {hasProgress(job) && <p>{freshNote}</p>}
     {isLinked(job) && <RetryNote job={job} />}
     <PayloadInput rows={12} />

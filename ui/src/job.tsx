@@ -34,7 +34,7 @@ interface Data {
 const noAttempts: Attempt[] = [];
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
-  const { job, ...effective } = await read("JobService/Get", { id }, signal);
+  const { job, ...effective } = await read("JobService/Get", { id, allowDropped: true }, signal);
   const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
@@ -202,7 +202,7 @@ function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading;
       )}
       <div class="cols">
         <div>
-          {!waiting && !job.redacted && <Output key={job.id} job={job} />}
+          {!waiting && !job.redacted && !job.valuesDropped && <Output key={job.id} job={job} />}
           {attempts && <Attempts {...attempts} />}
           <Steps job={job} steps={steps} />
         </div>
@@ -611,6 +611,12 @@ function Facts({ job, effective }: { job: Job; effective: Effective }) {
               {job.by}
               {job.cancelledBy && `, cancelled by ${job.cancelledBy}`}
             </dd>
+          </>
+        )}
+        {job.valuesDropped && (
+          <>
+            <dt>Result</dt>
+            <dd>The payload, result and output were dropped because the cluster was nearly full.</dd>
           </>
         )}
         {payload && (

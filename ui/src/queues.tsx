@@ -26,6 +26,7 @@ import {
   Name,
   Panel,
   Said,
+  Since,
   useSteady,
   User,
   userName,
@@ -533,6 +534,7 @@ export function QueueView({ name }: { name: string }) {
           <Needs about={(one) => one.queue === name && !one.schedule} />
           <Who turns={data} />
           <JobCounts queue={data.queue} />
+          <Depth queue={data.queue} />
           {data.queue.settings?.mode === "QUEUE_MODE_SHARE" && <Shares line={name} />}
           {num(data.queue.counts?.pending) > 0 && (
             <Panel label="Turns">
@@ -571,6 +573,17 @@ const JobCounts = ({ queue }: { queue: Queue }) => (
     ))}
   </div>
 );
+
+/** Depth says how far back the queue's finished jobs are complete, once something was removed. */
+function Depth({ queue: { history } }: { queue: Queue }) {
+  const back = (ms: string | undefined) => (num(ms) ? <Since ms={ms} /> : "all");
+  return history ? (
+    <p class="small sub">
+      History kept in full. Results: {back(history.valuesSinceMs)}. Job records: {back(history.jobsSinceMs)}.
+      Failures: {back(history.failuresSinceMs)}.
+    </p>
+  ) : null;
+}
 
 const Next = ({ turns }: { turns: PreviewedJob[] }) => (
   <Panel title="Next jobs" note="in dispatch order, if nothing else changes">
