@@ -250,8 +250,11 @@ func TestSnapshotsOutliveTheirValues(t *testing.T) {
 						l.do(&logv1.Command{Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: id}}})
 					}
 				}
+				writing.Wait()
+				if later, err := snapshot.Digest(); err != nil || later != digests[i][round] {
+					t.Errorf("%+v: the snapshot has changed: %v", sizes, err)
+				}
 			}
-			writing.Wait()
 		}
 		if digests[0] != digests[1] {
 			t.Errorf("%+v: the snapshots differ", sizes)

@@ -320,10 +320,10 @@ func TestRestoredPayloadsArePacked(t *testing.T) {
 	for i, state := range []logv1.State{pending, cancelled} {
 		for id := uint64(1 + i); id <= 50*pageJobs; id += 2 {
 			jobs.Set(&Record{Job: &logv1.Job{Id: id, State: state, Payload: make([]byte, 100)}, Payload: 100})
+			if jobs.payloads.loose > 20_000 {
+				t.Fatalf("%d bytes are in memory at job %d", jobs.payloads.loose, id)
+			}
 		}
-	}
-	if jobs.payloads.loose > 20_000 {
-		t.Errorf("%d bytes are in memory", jobs.payloads.loose)
 	}
 }
 
