@@ -45,6 +45,15 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 	return handleOf(restoreMachine(r, store))
 }
 
+// RestoreVerified is RestoreWith for a reader that has a checksum of the whole snapshot, and returns
+// an error instead of io.EOF if that does not match. It checks each frame, but skips the SHA-256,
+// which is most of the work on a CPU without SHA instructions.
+//
+//go:noinline
+func RestoreVerified(r io.Reader, store PayloadStore) (*Machine, error) {
+	return handleOf(restoreMachine(verifiedReader{r}, store))
+}
+
 // Reopen returns the state with which a cluster continues after a restore or a recovery: the same
 // data in a higher epoch. All claims, sessions and stored responses end, because their work may have
 // been repeated since, or never done. Running jobs become pending in their old position without

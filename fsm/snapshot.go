@@ -281,7 +281,7 @@ func (e *encoder) finish() (int64, error) {
 // decoder reads frames and checks them.
 type decoder struct {
 	r       *bufio.Reader
-	sum     hash.Hash
+	sum     hash.Hash // nil with a verifiedReader
 	version uint32
 	offset  int64
 	frames  int
@@ -289,8 +289,11 @@ type decoder struct {
 	buf     []byte // of the last frame, head and body
 }
 
+// verifiedReader marks the source of RestoreVerified.
+type verifiedReader struct{ io.Reader }
+
 func newDecoder(r io.Reader) (*decoder, error) {
-	d := &decoder{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
+	d := &decoder{r: bufio.NewReaderSize(r, 64<<10)}
 	head := make([]byte, fileHeadSize)
 	if err := d.read(head); err != nil {
 		return nil, err
@@ -304,7 +307,10 @@ func newDecoder(r io.Reader) (*decoder, error) {
 	case d.version != 1 && d.version != reopenedRules && d.version != KnownRules(d.version):
 		return nil, &DamagedError{Version: d.version}
 	}
-	d.sum.Write(head)
+	if _, verified := r.(verifiedReader); !verified {
+		d.sum = sha256.New()
+		d.sum.Write(head)
+	}
 	d.offset += int64(len(head))
 	return d, nil
 }
@@ -342,7 +348,9 @@ func (d *decoder) next() (kind, []byte, error) {
 	if kind(head[0]) == kindEnd {
 		return kindEnd, nil, d.end(body)
 	}
-	d.sum.Write(d.buf)
+	if d.sum != nil {
+		d.sum.Write(d.buf)
+	}
 	d.offset += int64(len(d.buf))
 	d.frames++
 	return kind(head[0]), body, nil
@@ -368,7 +376,7 @@ func (d *decoder) end(body []byte) error {
 	if err := proto.Unmarshal(body, end); err != nil {
 		return d.damaged("the last frame cannot be read")
 	}
-	if end.GetRecords() != uint64(d.frames) || !bytes.Equal(end.GetSha256(), d.sum.Sum(nil)) {
+	if end.GetRecords() != uint64(d.frames) || d.sum != nil && !bytes.Equal(end.GetSha256(), d.sum.Sum(nil)) {
 		return d.damaged("the overall checksum does not match")
 	}
 	if _, err := d.r.ReadByte(); err == nil {

@@ -27,6 +27,12 @@ func TestSnapshotDamaged(t *testing.T) {
 		if !errors.As(err, &damaged) || damaged.Error() == "" {
 			t.Fatalf("%s at %d of %d: %v", kind, at, len(whole), err)
 		}
+		if at%8 != 0 {
+			return
+		}
+		if _, err := fsm.RestoreVerified(bytes.NewReader(data), nil); !errors.As(err, &damaged) {
+			t.Fatalf("without the SHA-256, %s at %d of %d: %v", kind, at, len(whole), err)
+		}
 	}
 	d := dice{1}
 	for at := 0; at < len(whole); at += step {

@@ -1,7 +1,6 @@
 package raftstore
 
 import (
-	"bufio"
 	"io"
 	"os"
 	"path/filepath"
@@ -91,5 +90,5 @@ func (s startSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return &snapshot.SnapshotMeta, struct {
 		io.Reader
 		io.Closer
-	}{bufio.NewReaderSize(snapshot.verifying(file), scrubStepBytes), file}, nil
+	}{snapshot.verifying(file), file}, nil
 }
