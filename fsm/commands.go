@@ -37,7 +37,7 @@ const (
 	early phase = iota + 1 // runs before the batch's timers, and is exempt from roomForAnswer
 	late                   // runs after them
 
-	urgent urgency = iota + 1 // is proposed first, and never rejected because the leader is busy
+	urgent urgency = iota + 1 // precedes the others of its entry, and is never rejected because the leader is busy
 	normal                    // is proposed in its caller's turn
 	lazy                      // under load, waits briefly to share a log entry with other commands
 
@@ -154,7 +154,7 @@ func rowOf(c *logv1.Command) commandRow {
 }
 
 // Queueing returns how the leader queues a command. weight is the share of a log entry that it
-// takes, at least 1. An urgent command is proposed before others, and a lazy one may wait for them.
+// takes, at least 1. An urgent command is never rejected as BUSY, and a lazy one may wait for others.
 // One that adds jobs is rejected while disk space is short. Queueing is safe for concurrent use.
 func Queueing(c *logv1.Command) (weight int, isUrgent, isLazy, addsNewJobs bool) {
 	row := rowOf(c)
