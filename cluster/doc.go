@@ -25,6 +25,7 @@
 // cluster from fresh nodes: form.go. Members, and who of them votes: members.go, voters.go. What only a leader does: duties.go.
 // Connections between nodes: internal/transport. Payloads on disk: internal/payloads.
 // When the log is replaced by a snapshot: compaction.go.
+// How far Raft reads ahead of the state machine: readahead.go.
 //
 // # Locks, in order
 //
