@@ -107,6 +107,20 @@ func corruptLog(t *testing.T, n *Node, payload []byte) {
 	}
 }
 
+// TestRestoreKeepsPayloadsOnDisk: the backup of a full cluster would not fit into a node's memory.
+func TestRestoreKeepsPayloadsOnDisk(t *testing.T) {
+	w := newWorld(t, raftstore.WAL, 1, nil)
+	jobs, n := w.enqueueLarge(), w.leader()
+	whole, _ := w.save(n)
+	if _, err := n.RestoreWith(w.limit(hangLimit), bytes.NewReader(whole), RestoreOptions{DryRun: true}); err != nil || copied(n) < jobs.bytes() {
+		t.Errorf("%d of %d bytes went to disk: %v", copied(n), jobs.bytes(), err)
+	}
+	if _, err := n.Restore(w.limit(hangLimit), bytes.NewReader(whole), ""); err != nil {
+		t.Fatal(err)
+	}
+	jobs.check(t, n)
+}
+
 // TestLargePayloadsAreWrittenOnce: leader and followers read them from raft-wal, also after a restart and
 // after the log is deleted. raft-boltdb gets a copy immediately.
 func TestLargePayloadsAreWrittenOnce(t *testing.T) {

@@ -83,7 +83,7 @@ func (n *Node) RestoreWith(ctx context.Context, in io.Reader, options RestoreOpt
 	if err := n.awaitDuties(ctx); err != nil {
 		return Restored{}, err
 	}
-	header, state, err := archive.Read(in)
+	header, state, err := archive.ReadWith(in, n.machine.payloads.Beside())
 	if err != nil {
 		return Restored{}, err
 	}

@@ -115,7 +115,24 @@ func measure(state State) (int64, [sha256.Size]byte, error) {
 
 // Read a whole archive, up to the end of r, and verify all of it. *Error: it is not one, or not whole, or not of this version; other errors are
 // those of the reader.
-func Read(r io.Reader) (h Header, state *fsm.Machine, err error) {
+func Read(r io.Reader) (h Header, state *fsm.Machine, err error) { return ReadWith(r, nil) }
+
+// Verify is Read for a caller that needs no state. It keeps no payloads or results in memory.
+func Verify(r io.Reader) (Header, error) {
+	h, _, err := ReadWith(r, discard{})
+	return h, err
+}
+
+// discard is the store of a state whose values nobody reads.
+type discard struct{}
+
+func (discard) Keep([][]byte) fsm.StoredPayloads { return discard{} }
+func (discard) Read([]byte, int)                 {}
+func (discard) Free(int)                         {}
+func (discard) Sparse() bool                     { return false }
+
+// ReadWith is Read with a store for the state's values. With nil, they stay in memory.
+func ReadWith(r io.Reader, store fsm.PayloadStore) (h Header, state *fsm.Machine, err error) {
 	defer func() {
 		if cause := recover(); cause != nil { // the state passed its check sums, and the machine did not take it
 			err = badf("its state cannot be loaded: %v", cause)
@@ -126,7 +143,7 @@ func Read(r io.Reader) (h Header, state *fsm.Machine, err error) {
 	if h, err = ReadHeader(in); err != nil {
 		return h, nil, err
 	}
-	if state, err = readState(in, h); err != nil {
+	if state, err = readState(in, h, store); err != nil {
 		return h, nil, err
 	}
 	want := whole.Sum(nil)
@@ -182,10 +199,10 @@ func ReadHeader(in io.Reader) (h Header, err error) {
 	return h, nil
 }
 
-func readState(in io.Reader, h Header) (*fsm.Machine, error) {
+func readState(in io.Reader, h Header, store fsm.PayloadStore) (*fsm.Machine, error) {
 	sum := sha256.New()
 	counted := &counter{r: io.LimitReader(io.TeeReader(in, sum), h.StateBytes)}
-	state, err := fsm.Restore(counted)
+	state, err := fsm.RestoreWith(counted, store)
 	var damaged *fsm.DamagedError
 	switch {
 	case errors.As(err, &damaged) && counted.ended && counted.read < h.StateBytes:

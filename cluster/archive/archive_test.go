@@ -11,6 +11,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,6 +53,30 @@ func TestReadBack(t *testing.T) {
 	if err != nil || got.StateDigest != hexOf(digest) || state.AppliedIndex() != 7 {
 		t.Errorf("digest %x, header %s, index %d, %v", digest, got.StateDigest, state.AppliedIndex(), err)
 	}
+}
+
+// heapAtEnd measures the live heap when a reader that comes before it has ended.
+type heapAtEnd struct{ bytes int64 }
+
+func (h *heapAtEnd) Read([]byte) (int, error) {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	h.bytes = int64(stats.HeapAlloc)
+	return 0, io.EOF
+}
+
+func TestVerifyKeepsNoPayloads(t *testing.T) {
+	m, job := fsm.New(), &logv1.NewJob{Kind: "k", Payload: make([]byte, 50_000)}
+	m.Apply(1, &logv1.Batch{Rules: 2, Commands: []*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: slices.Repeat([]*logv1.NewJob{job}, 400)}}}}})
+	var whole bytes.Buffer
+	want, _ := archive.Write(&whole, headerOf(m), m.Snapshot())
+	var before, after heapAtEnd
+	got, err := archive.Verify(io.MultiReader(&before, bytes.NewReader(whole.Bytes()), &after))
+	if grown := after.bytes - before.bytes; err != nil || got != want || grown > int64(whole.Len()/2) {
+		t.Errorf("the heap grew by %d bytes for a backup of %d: %v", grown, whole.Len(), err)
+	}
+	runtime.KeepAlive(whole.Bytes())
 }
 
 func hexOf(sum [32]byte) string {

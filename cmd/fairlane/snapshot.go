@@ -64,7 +64,7 @@ func saveArchive(ctx context.Context, a *app, path string) (header archive.Heade
 	}
 	defer body.Close()
 	if path == "-" {
-		header, _, err = archive.Read(io.TeeReader(body, a.out))
+		header, err = archive.Verify(io.TeeReader(body, a.out))
 		return header, err
 	}
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*.new") // readable by its owner alone
@@ -73,7 +73,7 @@ func saveArchive(ctx context.Context, a *app, path string) (header archive.Heade
 	}
 	defer os.Remove(file.Name()) // after the rename there is none
 	out := bufio.NewWriterSize(file, 1<<20)
-	header, _, err = archive.Read(io.TeeReader(body, out))
+	header, err = archive.Verify(io.TeeReader(body, out))
 	if err = errors.Join(err, out.Flush()); err != nil {
 		return header, fmt.Errorf("nothing was saved: %w", errors.Join(err, file.Close()))
 	}
@@ -137,7 +137,7 @@ func (a *app) readArchive(path string) (archive.Header, error) {
 		defer file.Close()
 		in = file
 	}
-	header, _, err := archive.Read(bufio.NewReaderSize(in, 1<<20))
+	header, err := archive.Verify(bufio.NewReaderSize(in, 1<<20))
 	if err != nil {
 		return header, fmt.Errorf("%s: %w", path, err)
 	}

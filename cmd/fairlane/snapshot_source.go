@@ -64,7 +64,7 @@ func (b *backupSource) check(name string) (header archive.Header, err error) {
 	if b.pipe != nil {
 		header, err = archive.ReadHeader(b.reader())
 	} else {
-		header, _, err = archive.Read(bufio.NewReaderSize(b.reader(), 1<<20))
+		header, err = archive.Verify(bufio.NewReaderSize(b.reader(), 1<<20))
 	}
 	if err != nil {
 		return header, fmt.Errorf("%s: %w", name, err)

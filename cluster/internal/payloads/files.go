@@ -124,6 +124,21 @@ func (p *Files) Keep(payloads [][]byte) fsm.StoredPayloads {
 	return nil
 }
 
+// Beside returns a store in the same files for a state that is read beside the node's own, on any goroutine.
+func (p *Files) Beside() fsm.PayloadStore { return beside{p} }
+
+type beside struct{ files *Files }
+
+func (b beside) Keep(payloads [][]byte) fsm.StoredPayloads {
+	if b.files.pauses() {
+		return nil
+	}
+	if stored := b.files.write(slices.Concat(payloads...)); stored != nil {
+		return stored
+	}
+	return nil
+}
+
 // pauses reports whether a write has just failed.
 func (p *Files) pauses() bool {
 	p.writing.Lock()
