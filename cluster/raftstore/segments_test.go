@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -120,5 +121,30 @@ func TestLargeWriteInSteps(t *testing.T) {
 		if got, _ := os.ReadFile(path); errors.Join(err, file.Close()) != nil || n != c.size || !bytes.Equal(got, want) {
 			t.Errorf("%+v: %d bytes were written, or the file differs (%v)", c, n, err)
 		}
+	}
+}
+
+// A follower that catches up appends megabytes at a time, and keeps dozens of segments.
+func TestSealedSegmentsKeepNoWriteBuffer(t *testing.T) {
+	liveHeap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	s, err := openNode(t.TempDir(), WAL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	const segments = 24
+	data, before := make([]byte, 1<<20), liveHeap()
+	for index := range uint64(segments) {
+		if err := s.log.StoreLog(&raft.Log{Index: index + 1, Term: 1, Data: data}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if grown := liveHeap() - before; grown > segments<<20/2 {
+		t.Errorf("%d segments keep %d MiB in memory", segments, grown>>20)
 	}
 }

@@ -192,7 +192,8 @@ func (f *verifyingFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWrite
 	if err != nil {
 		return nil, errors.Join(damageOf(reader.file.Name(), err), reader.Close())
 	}
-	w := &segmentWriter{SegmentWriter: writer, reader: reader, filer: f, allocated: min(allocatedBytes(reader.file), int64(info.SizeLimit))}
+	w := &segmentWriter{reader: reader, filer: f, allocated: min(allocatedBytes(reader.file), int64(info.SizeLimit))}
+	w.inner.Store(&writer)
 	f.disk.setSegmentRoom(w.allocated - int64(reader.contents.Load().End))
 	if n := uint64(len(reader.contents.Load().Entries)); max(writer.LastIndex()+1, info.BaseIndex) != info.BaseIndex+n {
 		err := fmt.Errorf("it ends at entry %d, after %d entries were verified", writer.LastIndex(), n)
@@ -248,43 +249,3 @@ func (r *segmentReader) Close() error {
 	r.filer.readers.CompareAndDelete(r.info.ID, r)
 	return r.file.Close()
 }
-
-type segmentWriter struct {
-	types.SegmentWriter
-	reader    *segmentReader
-	filer     *verifyingFiler
-	allocated int64 // bytes of the file that were reserved on the disk when it was opened
-}
-
-// Append implements types.SegmentWriter. The reader learns of the entries first, so that it has them
-// as soon as LastIndex includes them.
-func (w *segmentWriter) Append(entries []types.LogEntry) error {
-	before := w.reader.contents.Load()
-	after := before.Append(entries)
-	w.reader.contents.Store(&after)
-	if err := w.SegmentWriter.Append(entries); err != nil {
-		w.reader.contents.Store(before)
-		return err
-	}
-	w.filer.disk.setSegmentRoom(w.allocated - int64(after.End))
-	return nil
-}
-
-// Sealed implements types.SegmentWriter. raft-wal asks after each append, and rotates if it is true.
-func (w *segmentWriter) Sealed() (sealed bool, indexStart uint64, err error) {
-	if w.reader.info.BaseIndex > w.filer.sealUpTo.Load() {
-		return w.SegmentWriter.Sealed()
-	}
-	indexStart, err = w.ForceSeal()
-	return err == nil, indexStart, err
-}
-
-// GetLog implements types.SegmentReader.
-func (w *segmentWriter) GetLog(index uint64) (*types.PooledBuffer, error) {
-	if index > w.LastIndex() {
-		return nil, raft.ErrLogNotFound
-	}
-	return w.reader.GetLog(index)
-}
-
-func (w *segmentWriter) Close() error { return errors.Join(w.SegmentWriter.Close(), w.reader.Close()) }
