@@ -147,6 +147,9 @@ func (n *Node) reviewBackups(failure error) {
 
 // backUp writes one archive of this node's own state, whole or not at all, and deletes the oldest beyond those that are kept.
 func (n *Node) backUp() (path string, err error) {
+	if n.fault.Load() != nil { // No older backup gives way to one that cannot be taken.
+		return "", errBroken
+	}
 	c := n.config.Backup
 	if err := durable.MkdirAll(c.Dir, 0o700); err != nil {
 		return "", err
