@@ -202,9 +202,10 @@ func TestCrowdedHistories(t *testing.T) {
 				h.rules = 9
 			}
 			b := h.batch()
-			if i%10 == 9 {
+			if i%10 == 9 && b.Rules >= 9 {
 				h.wall += 11_000
-				b.Commands = append(b.Commands, settingsCommand(&logv1.Settings{MaxStateBytes: proto.Int64(m.Totals().Bytes * int64(8+h.below(12)) / 10)}))
+				b.Commands = append(b.Commands, settingsCommand(&logv1.Settings{MaxBytesPerUser: proto.Int64(pick[int64](&h.dice, 0, 0, 50)),
+					MaxStateBytes: proto.Int64(m.Totals().Bytes * pick[int64](&h.dice, 8, 9, 10, 11, 15, 20, 100) / 10)}))
 			}
 			out := m.Apply(h.index, b)
 			err := cmp.Or(sameOutcome(out, twin.Apply(h.index, reread(b))), m.CheckInvariants())

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -168,6 +169,7 @@ func (w *heapWatcher) Read(data []byte) (int, error) {
 // TestValuesStayOutOfTheHeap: results, output and checkpoints of any size leave the heap, also
 // during a restore and after a period with a full disk.
 func TestValuesStayOutOfTheHeap(t *testing.T) {
+	testenv.WithoutRace(t)
 	const total, allowed = 18 << 20, 8 << 20 // for the records, and for 2 MiB each of loose and fresh values
 	for name, sizes := range map[string]valueSizes{
 		"large results": {result: 50_000}, "small results": {result: 3000},
