@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // stepLimit is how long one step may take; in the long form five times as long.
@@ -107,6 +108,12 @@ func (r *run) step(ctx, life context.Context, s step) error {
 		return err
 	case "drain":
 		return r.drain(ctx, word(0))
+	case "quota":
+		bytes, err := strconv.ParseInt(word(1), 10, 64)
+		if err != nil {
+			return err
+		}
+		return r.cluster.SetQueue(ctx, word(0), &fairlanev1.QueueSettings{MaxBytes: &bytes})
 	case "sessions":
 		return r.sessions(ctx, word(0), word(2))
 	case "steps":
