@@ -101,8 +101,8 @@ func (m *machine) run(c *logv1.Command) claimPart {
 		return done
 	}
 	r := c.GetRepeat()
-	hash := m.requestHash(c)
-	if stored, refusal := m.repeated(r, &hash); refusal != nil {
+	hash := m.requestHash(m.batch.rules, c)
+	if stored, refusal := m.repeated(c, &hash); refusal != nil {
 		return m.refused(refusal)
 	} else if stored != nil {
 		return claimPart{reply: stored}

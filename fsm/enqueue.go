@@ -244,10 +244,10 @@ func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	key := keyOf(n)
 	if key != "" {
-		sum := m.hashOf(withoutTrace(n))
-		a.hash = sum[:]
+		hashIn := func(format uint32) []byte { return new(m.hashOf(format, withoutTrace(n)))[:] }
+		a.hash = hashIn(m.batch.rules)
 		if known, hash := m.findKey(key); known != 0 {
-			if !bytes.HasPrefix(a.hash, hash) {
+			if !bytes.HasPrefix(a.hash, hash) && !m.hashedEarlier(hash, hashIn) {
 				return keyReused(n)
 			}
 			a.known = known

@@ -22,7 +22,7 @@ func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
-	hash := m.outcomeHash(f)
+	hash := m.outcomeHash(m.batch.rules, f)
 	out := &r.out
 	c, old, ok := m.held(s.id, f.GetFence())
 	if ok {
@@ -33,7 +33,7 @@ func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 	r.value.Finish = out
 	res.Value = &r.value
 	if !ok {
-		m.finishAgain(f.GetFence(), hash, out)
+		m.finishAgain(f, hash, out)
 		return
 	}
 	var pausedUntil int64
@@ -73,25 +73,27 @@ var emptySuccessHash = func() digest {
 }()
 
 // outcomeHash tells a repeated finish from another one. The slice must not be changed.
-func (m *machine) outcomeHash(f *logv1.Finish) []byte {
+func (m *machine) outcomeHash(format uint32, f *logv1.Finish) []byte {
 	if s := f.GetSuccess(); s != nil && len(s.GetResult()) == 0 && wire.IsKnown(s) {
 		return emptySuccessHash[:]
 	}
 	var hash digest
 	if data, ok := appendOutcome(m.scratch[:0], f); ok {
-		hash = m.sum(data)
+		hash = m.sum(format, data)
 	} else {
-		hash = m.hashOf(&logv1.Finish{Outcome: f.GetOutcome()})
+		hash = m.hashOf(format, &logv1.Finish{Outcome: f.GetOutcome()})
 	}
 	return hash[:]
 }
 
-func (m *machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult) {
+func (m *machine) finishAgain(again *logv1.Finish, hash []byte, out *logv1.FinishResult) {
+	fence := again.GetFence()
+	hashIn := func(format uint32) []byte { return m.outcomeHash(format, again) }
 	id, ok := m.finishes.get(fence)
 	if ok {
 		rec, _ := m.jobs.Find(id)
 		for f := range rec.Finished {
-			if f.GetFence() == fence && bytes.Equal(f.GetHash(), hash) {
+			if f.GetFence() == fence && (bytes.Equal(f.GetHash(), hash) || m.hashedEarlier(f.GetHash(), hashIn)) {
 				out.State, out.Cancelled = f.GetState(), f.GetCancelled()
 				return
 			}

@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"github.com/tidwall/btree"
+	"google.golang.org/protobuf/proto"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -115,11 +116,16 @@ func (l *keyLog) add(owner keyOwner, k loggedKey) {
 	if l.isCopy {
 		l.ownFrom(max(len(l.pages)-1, 0))
 	}
+	k.owner = l.countOwner(owner, 1)
+	l.index.Insert(k.digest.entry(l.next))
+	l.push(k)
+}
+
+// push appends a key without updating the trees.
+func (l *keyLog) push(k loggedKey) {
 	if l.next%pageKeys == 0 {
 		l.pages = append(l.pages, new([pageKeys]loggedKey))
 	}
-	k.owner = l.countOwner(owner, 1)
-	l.index.Insert(k.digest.entry(l.next))
 	l.next++
 	*l.at(l.len() - 1) = k
 }
@@ -165,21 +171,49 @@ func (l *keyLog) write(e *encoder) {
 	}
 }
 
-// loadKey stores a record of kindKey.
-func (f *facts) loadKey(body []byte) error {
-	r, err := decode(body, &logv1.KeyRecord{})
+// keyLoader reads the keys of a snapshot. It builds the trees of the log once, at the end, which is
+// several times faster than millions of insertions in random order.
+type keyLoader struct {
+	record logv1.KeyRecord
+	owners map[keyOwner]*keysOwned
+}
+
+// load stores a record of kindKey.
+func (d *keyLoader) load(f *facts, body []byte) error {
+	r, err := decode(body, &d.record)
 	l := &f.keyLog
 	switch {
 	case err != nil:
 		return err
 	case len(r.Digest) == 0:
-		f.keys.Load(r.GetUser()+"\x00"+r.GetKey(), r)
+		f.keys.Load(r.GetUser()+"\x00"+r.GetKey(), proto.CloneOf(r))
+		return nil
 	case f.rules < formatFull || len(r.Digest) != len(keyDigest{}) || len(r.Hash) != len(requestSum{}) || l.len() > 0 && l.at(l.len()-1).madeMs > r.MadeMs:
 		return errors.New("the record of an idempotency key is invalid or out of order")
-	default:
-		l.add(keyOwner{r.User, r.By}, loggedKey{digest: keyDigest(r.Digest), hash: requestSum(r.Hash), job: r.Job, madeMs: r.MadeMs})
 	}
+	owned := d.owners[keyOwner{r.User, r.By}]
+	if owned == nil {
+		owned = &keysOwned{keyOwner: &keyOwner{r.User, r.By}}
+		d.owners[*owned.keyOwner] = owned
+	}
+	owned.keys++
+	l.push(loggedKey{keyDigest(r.Digest), requestSum(r.Hash), r.Job, r.MadeMs, owned.keyOwner})
 	return nil
+}
+
+// finish must follow the last call of load.
+func (d *keyLoader) finish(l *keyLog) {
+	for owner, owned := range d.owners { // each alone, so the order does not show
+		l.owners.Set(owner.id(), *owned)
+	}
+	entries := make([]uint64, l.len())
+	for i := range entries {
+		entries[i] = l.at(i).digest.entry(uint64(i))
+	}
+	slices.Sort(entries)
+	for _, entry := range entries {
+		l.index.Load(entry)
+	}
 }
 
 // bytes is what the keys count in the bytes of the state.

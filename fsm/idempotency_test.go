@@ -23,6 +23,7 @@ func TestKeyLifetimeIsASetting(t *testing.T) {
 		ids = append(ids, shop.enqueue(keyed(n)))
 		cluster.pass(1000)
 	}
+	cluster.reboot()
 	before, want := cluster.m.Snapshot(), snapshotBytes(t, cluster.m)
 	cluster.must(settingsCommand(&logv1.Settings{IdempotencyKeyLifetimeMs: proto.Int64(700_500)}))
 	cluster.pass(0)

@@ -28,27 +28,30 @@ func answerBytes(res *logv1.Result) int64 {
 
 var deterministic = proto.MarshalOptions{Deterministic: true}
 
-func (m *machine) hashOf(msg proto.Message) digest {
+func (m *machine) hashOf(format uint32, msg proto.Message) digest {
 	data, err := deterministic.MarshalAppend(m.scratch[:0], msg)
 	if err != nil {
 		panic("broken invariant: a message of the log cannot be encoded: " + err.Error())
 	}
-	return m.sum(data)
+	return m.sum(format, data)
 }
 
 // sum of what was encoded into the scratch room.
-func (m *machine) sum(data []byte) digest {
+func (m *machine) sum(format uint32, data []byte) digest {
 	if cap(data) <= wire.MaxScratch {
 		m.scratch = data[:0]
+	}
+	if format >= formatFull && len(data) >= minSummarized {
+		return checksums(data)
 	}
 	return sha256.Sum256(data)
 }
 
 // commandHash tells a repeated command from another one. What the leader computes for each attempt, like a draw, is left out.
 // So are trace contexts, which one leader may drop and the next one keep.
-func (m *machine) commandHash(c *logv1.Command) digest {
+func (m *machine) commandHash(format uint32, c *logv1.Command) digest {
 	if data, ok := appendCommand(m.scratch[:0], c); ok {
-		return m.sum(data)
+		return m.sum(format, data)
 	}
 	asked := &logv1.Command{Op: WithoutTraces(c).GetOp()}
 	switch op := c.GetOp().(type) {
@@ -61,7 +64,7 @@ func (m *machine) commandHash(c *logv1.Command) digest {
 		asked.Op = &logv1.Command_BackfillSchedule{BackfillSchedule: &logv1.BackfillSchedule{Name: op.BackfillSchedule.GetName(),
 			FromMs: op.BackfillSchedule.GetFromMs(), ToMs: op.BackfillSchedule.GetToMs()}}
 	}
-	return m.hashOf(asked)
+	return m.hashOf(format, asked)
 }
 
 // isOutdated: the leader computed the command from something that is not there any more. It computes again and sends it under the same number, so
@@ -80,7 +83,8 @@ func isOutdated(r *logv1.Refusal) bool {
 
 // repeated finds the stored answer of a number, or says why the call is refused; neither: it runs. The lowest number only rises, and the
 // answers below it go.
-func (m *machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusal) {
+func (m *machine) repeated(c *logv1.Command, hash *digest) (*reply, *logv1.Refusal) {
+	r := c.GetRepeat()
 	live, refusal := m.hear(r.GetSession())
 	if refusal != nil {
 		return nil, refusal
@@ -94,7 +98,7 @@ func (m *machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusa
 		return nil, refuse(logv1.Reason_REASON_TOO_OLD, "number", number(r.GetNumber()), "lowest", number(p.lowest))
 	}
 	if a := p.answerTo(r.GetNumber()); a != nil {
-		if a.hash != *hash {
+		if a.hash != *hash && !m.hashedEarlier(a.hash[:], func(format uint32) []byte { return new(m.requestHash(format, c))[:] }) {
 			return nil, refuse(logv1.Reason_REASON_NUMBER_REUSED, "number", number(r.GetNumber()))
 		}
 		return a.whole(), nil

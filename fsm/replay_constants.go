@@ -470,8 +470,8 @@ const (
 	// twice, even if a key is created again under its previous name.
 	revisionBits = 16
 	// From format version 9, a payload of minSummarized bytes enters the hash of its request as a
-	// length and a CRC-32C, which takes a tenth of the time of SHA-256. The hash only reveals a
-	// client that reuses a request number by mistake.
+	// length and a CRC-32C. From 10, any request, outcome or keyed job of that size has checksums as
+	// its hash. See repeat_large.go.
 	minSummarized = 8 << 10
 	// minutesMillis is the period of max_new_users_per_minute.
 	minutesMillis = 60_000

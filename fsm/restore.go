@@ -19,6 +19,7 @@ func restoreMachine(r io.Reader, store PayloadStore) (*machine, error) {
 		return nil, err
 	}
 	m, names := &machine{facts: emptyFacts(0, store)}, new(jobstore.RecentNames)
+	keys := &keyLoader{owners: map[keyOwner]*keysOwned{}}
 	for last := kind(0); ; {
 		k, body, err := d.next()
 		if err != nil {
@@ -31,7 +32,7 @@ func restoreMachine(r io.Reader, store PayloadStore) (*machine, error) {
 			return nil, d.damaged("a record is out of order")
 		}
 		last = k
-		if err := m.load(k, body, names); err != nil {
+		if err := m.load(k, body, names, keys); err != nil {
 			return nil, d.damaged(err.Error())
 		}
 		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 || k >= kindBypass && d.version < 8 ||
@@ -42,6 +43,7 @@ func restoreMachine(r io.Reader, store PayloadStore) (*machine, error) {
 	if m.settings == nil {
 		return nil, d.damaged("it has no header")
 	}
+	keys.finish(&m.keyLog)
 	if m.rules == reopenedRules {
 		m.rules = 5
 	}
@@ -62,7 +64,7 @@ func decode[T proto.Message](body []byte, msg T) (T, error) {
 }
 
 // load stores one record.
-func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
+func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames, keys *keyLoader) error {
 	switch k {
 	case kindHeader:
 		h, err := decode(body, &logv1.HeaderRecord{})
@@ -98,6 +100,8 @@ func (m *machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 		return err
 	case kindJob, kindFinal:
 		return m.loadJob(body, k == kindFinal, names)
+	case kindKey:
+		return keys.load(&m.facts, body)
 	case kindSession, kindEnded:
 		r, err := decode(body, &logv1.SessionRecord{})
 		s := &session{id: r.GetId(), name: r.GetName(), nonce: r.GetNonce(), worker: r.GetWorker(), user: r.GetUser(), lanes: r.GetLanes(),
@@ -129,8 +133,6 @@ func (m *machine) loadMore(k kind, body []byte) error {
 		r := &reply{result: a.GetResult(), hash: digest(a.GetHash()), bytes: answerBytes(a.GetResult())}
 		m.loadAnswer(a.GetSession(), answer{a.GetNumber(), r.short()})
 		return nil
-	case kindKey:
-		return m.loadKey(body)
 	case kindTurn:
 		t, err := decode(body, &logv1.TurnRecord{})
 		m.turns.Load(turn{user: t.GetUser(), line: t.GetLine(), fence: t.GetFence()})
