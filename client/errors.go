@@ -88,7 +88,7 @@ const (
 	// not sealed in time. A handler's own timeout is [ErrAttemptTimedOut].
 	ErrTimedOut Reason = "JOB_TIMED_OUT"
 	// ErrDraining is the cause of a handler's context when the worker's shutdown grace period
-	// expires.
+	// expires, or when its job is released between steps, for a shutdown or for lack of space.
 	ErrDraining Reason = "DRAINING"
 	// ErrHandlersLeft is returned by [Worker.Run] if handlers keep running after their contexts are
 	// cancelled.

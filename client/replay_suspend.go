@@ -19,7 +19,9 @@ const longGrace = time.Second
 type idleness struct {
 	// busy counts the requests and open operations, except blocked waits and the steps around them.
 	busy int
-	// parked is true if a shutdown keeps a step from starting. That step counts as blocked.
+	// mustRelease is true once the cluster has no space for another step.
+	mustRelease bool
+	// parked is true if that or a shutdown keeps a step from starting. That step counts as blocked.
 	parked bool
 	// blocked numbers the blocked waits in the order in which they blocked.
 	blocked    map[*operation]int

@@ -66,6 +66,7 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 		r.confirmedAt = &sent
 	}
 	r.replay.CompareAndSwap(false, res.GetReplay())
+	r.mustRelease = r.mustRelease || res.GetRelease()
 	r.slot.renewed.CompareAndSwap(false, res.GetRenewed())
 	for i, status := range res.GetWaits() {
 		r.updateWait(req.GetWaits()[i].GetName(), status)

@@ -173,7 +173,7 @@ func (s stepCall) start(ctx context.Context) error {
 	if err == nil && r.completed[checkpointKey{CheckpointStep, s.name}] {
 		err = usedTwice("step", s.name)
 	}
-	park := err == nil && s.op.parent == nil && r.claim != nil && r.claim.lane.session.draining.Load()
+	park := err == nil && s.op.parent == nil && r.claim != nil && (r.mustRelease || r.claim.lane.session.draining.Load())
 	if err == nil && !park {
 		r.steps.Add(1)
 	}

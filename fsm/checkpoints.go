@@ -160,6 +160,10 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 	if out.Replay {
 		out.Orders = make([]uint64, len(s.GetCheckpoints()))
 	}
+	if m.rules >= formatFull && !out.Cancelled && old.Job.Resume.GetResumes() && (s.GetStartsStep() || len(s.GetCheckpoints()) > 0) {
+		// The worker releases the job. Ending its claim here would lose the steps that are running.
+		_, out.UsedUp = m.admitAttempt(old)
+	}
 	// A cancelled attempt can outlive its job's place, and then saves for the retry that waits for it.
 	if heir, ok := m.current(c.job); ok && (heir.Job.Id == c.job || !isFinal(heir.Job.State) && ownerOf(heir.Job) == ownerOf(old.Job)) {
 		if out.Replay {
@@ -231,7 +235,11 @@ func (m *machine) quotaForCheckpoints(j *logv1.Job, added uint32, grown int64) *
 	}
 	who, size := m.partyOf(nil, j.By, j.User), grown+int64(added)*checkpointRecordBytes
 	if m.rules >= formatFull {
-		return firstOf(m.withinAllowances(j, who.key, grown, savePercent), m.roomForStarted(who, size, savePercent))
+		percent := int64(savePercent)
+		if j.Resume.GetFinishing() {
+			percent = finishPercent
+		}
+		return firstOf(m.withinAllowances(j, who.key, grown, percent), m.roomForStarted(who, size, percent))
 	}
 	ofUser, ofKey := m.ledger.checkpoints[extrasHolder{byUser, j.User}], m.ledger.checkpoints[extrasHolder{byKey, keyName(j.By)}]
 	refusal := firstOf(m.withinAllowances(j, who.key, grown, beginPercent), m.roomForBytes(who, size))

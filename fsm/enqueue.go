@@ -351,8 +351,8 @@ func (m *machine) room(who party, size int64, newUser bool) *logv1.Refusal {
 }
 
 func (m *machine) roomForBytes(who party, size int64) *logv1.Refusal {
-	if who.started {
-		return m.roomForStarted(who, size, savePercent)
+	if who.started { // the parent's checkpoint for the child has its own limit
+		return m.roomForStarted(who, size, finishPercent)
 	}
 	if used := m.usedFor(who, inBytes); used+who.plan.numbers().bytes+size > m.settings.GetMaxStateBytes() {
 		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(used), "most", decimal(m.settings.GetMaxStateBytes()))

@@ -162,7 +162,7 @@ func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {
 		l.countCheckpoints(j, by*j.Resume.Bytes)
 		l.countChild(j, by*bytes)
 		if j.Resume.Finishing {
-			tally(l.finishing, finishersOf(j), by)
+			l.countFinisher(j, by)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func (l *ledger) countCheckpoints(j *logv1.Job, grown int64) {
 	}
 	l.countOutput(j, grown)
 	l.countStarted(j, grown)
-	for _, h := range [...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}} {
+	for _, h := range quotaHolders(j) {
 		tally(l.checkpoints, h, grown)
 	}
 }

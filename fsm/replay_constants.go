@@ -134,8 +134,9 @@ const (
 // How much of max_state_bytes, or of a byte quota, started work can take, in percent.
 const (
 	beginPercent    = 100 // for a job's first step or child, and for output
-	continuePercent = 125 // for another attempt of every job; beyond it, of only a few
-	savePercent     = 150 // for a checkpoint or a child
+	continuePercent = 125 // for another step or attempt of every job; beyond it, of only a few
+	savePercent     = 175 // for a checkpoint or a child
+	finishPercent   = 200 // for those of the few, so that the others cannot take the space to finish
 	// Those few are one for each bytesPerFinisher of the limit, so their checkpoints take at most an eighth.
 	bytesPerFinisher = 8 * MaxCheckpointBytes
 )

@@ -518,7 +518,7 @@ func TestCheckpointsHaveTheirOwnAllowance(t *testing.T) {
 	w.is(w.children("a", "page").GetRefusal().GetReason(), "REASON_QUOTA_EXCEEDED")
 	w.is(w.save("a", "step 1="+kilobyte, "step 2="+kilobyte).GetRefusal() == nil, "true")
 	w.is(w.save("a", "step 3="+kilobyte, "step 4="+kilobyte).GetRefusal() == nil, "true")
-	w.is(w.save("b", "step 1="+kilobyte).GetRefusal(), "quota_exceeded of=user name=ana quota=max_bytes_for_checkpoints value=4260 most=4500")
+	w.is(w.save("b", "step 1="+kilobyte).GetRefusal(), "quota_exceeded of=user name=ana quota=max_bytes_for_checkpoints value=4260 most=5250")
 	w.is(w.save("c", "step 1="+kilobyte).GetRefusal() == nil, "true")
 	w.fail("a")
 	w.is(w.save("b", "step 1="+kilobyte).GetRefusal() == nil, "true")

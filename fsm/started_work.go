@@ -24,9 +24,13 @@ func (m *machine) startedBytes(h extrasHolder) int64 {
 // most seven eighths of the maximum. An API key with little started work waits for no other.
 func (m *machine) roomForStarted(who party, size, percent int64) *logv1.Refusal {
 	most, started := m.settings.GetMaxStateBytes(), m.startedBytes(extrasHolder{of: byAll})
-	ofKey := m.startedBytes(extrasHolder{byKey, keyName(who.by)})
-	if ofKey+size <= littleOf(m.reserveOf(most)) {
-		percent = savePercent
+	ofKey, ofUser := m.startedBytes(extrasHolder{byKey, keyName(who.by)}), m.startedBytes(extrasHolder{byUser, who.user})
+	held := ofKey
+	if who.key == nil && percent == savePercent { // the finishers of a large user can pass this reserve
+		held = min(ofKey, ofUser)
+	}
+	if held+size <= littleOf(m.reserveOf(most)) {
+		percent = finishPercent
 	}
 	used, limit := started+min(m.bytes-started-m.classes.history(inBytes), most-most/startedDivisor), most*percent/100
 	if used+size > limit {
@@ -35,7 +39,7 @@ func (m *machine) roomForStarted(who party, size, percent int64) *logv1.Refusal 
 	if !m.reachesReserve(used, size, limit) {
 		return nil
 	}
-	refusal := m.keepReserve(limitBytes, used, limit, "user", who.user, m.startedBytes(extrasHolder{byUser, who.user}), size)
+	refusal := m.keepReserve(limitBytes, used, limit, "user", who.user, ofUser, size)
 	if refusal != nil || who.key == nil {
 		return refusal
 	}
@@ -66,47 +70,65 @@ func (m *machine) withinAllowances(j *logv1.Job, key *logv1.ApiKey, grown, perce
 	return refusal
 }
 
-// usedUp returns the name and the size of a limit of which a job has no byte left at this percentage.
-func (m *machine) usedUp(j *logv1.Job, percent int64) (name string, limit int64) {
+// spentLimit is a limit without a byte left, and the holder among whose jobs a few can still finish.
+type spentLimit struct {
+	name   string
+	bytes  int64
+	holder extrasHolder
+}
+
+// quotaHolders is in the order of allowancesOf.
+func quotaHolders(j *logv1.Job) [3]extrasHolder {
+	return [...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}}
+}
+
+// spentLimits returns the limits of which a job has no byte left at this percentage.
+func (m *machine) spentLimits(j *logv1.Job, percent int64) (spent []spentLimit) {
 	who := m.partyOf(nil, j.By, j.User)
-	for _, a := range m.allowancesOf(j, who.key) {
+	for i, a := range m.allowancesOf(j, who.key) {
 		if a.quota > 0 && a.held >= a.quota*percent/100 {
-			return "the quota max_bytes of its " + a.of, a.quota
+			spent = append(spent, spentLimit{"the quota max_bytes of its " + a.of, a.quota, quotaHolders(j)[i]})
 		}
 	}
 	if m.roomForStarted(who, 1, percent) != nil {
-		return "the cluster's " + limitBytes, m.settings.GetMaxStateBytes()
+		spent = append(spent, spentLimit{"the cluster's " + limitBytes, m.settings.GetMaxStateBytes(), extrasHolder{byKey, keyName(j.By)}})
 	}
-	return "", 0
+	return spent
 }
 
-// finishers are the jobs of an API key that continue while others are postponed. Each depth has its
+// finishers are the jobs of a holder that continue while its others are postponed. Each depth has its
 // own, because a parent cannot finish before its children.
 type finishers struct {
-	key   string
-	depth uint32
+	holder extrasHolder
+	depth  uint32
 }
 
-func finishersOf(j *logv1.Job) finishers { return finishers{keyName(j.By), j.Resume.GetDepth()} }
+func (l *ledger) countFinisher(j *logv1.Job, by int64) {
+	for _, holder := range quotaHolders(j) {
+		tally(l.finishing, finishers{holder, j.Resume.GetDepth()}, by)
+	}
+}
 
 // admitAttempt returns a record of a job that may pay for steps, or else the limit that it waits for. A
 // child belongs to work that has begun.
 func (m *machine) admitAttempt(old *jobRec) (rec *jobRec, usedUp string) {
 	j := old.Job
-	if !j.Resume.GetResumes() && j.Resume.GetParent() == 0 {
-		usedUp, _ = m.usedUp(j, beginPercent)
-		return old, usedUp
+	begun, percent := j.Resume.GetResumes() || j.Resume.GetParent() != 0, int64(beginPercent)
+	if begun {
+		percent = continuePercent
 	}
-	usedUp, limit := m.usedUp(j, continuePercent)
-	if usedUp == "" || j.Resume.Finishing {
+	spent := m.spentLimits(j, percent)
+	if len(spent) == 0 || j.Resume.GetFinishing() {
 		return old, ""
 	}
-	if m.ledger.finishing[finishersOf(j)] >= max(limit/bytesPerFinisher, 1) {
-		return old, usedUp
+	for _, limit := range spent {
+		if !begun || m.ledger.finishing[finishers{limit.holder, j.Resume.GetDepth()}] >= max(limit.bytes/bytesPerFinisher, 1) {
+			return old, limit.name
+		}
 	}
 	rec = old.Edit()
 	editResume(rec.Job).Finishing = true
-	tally(m.ledger.finishing, finishersOf(j), 1)
+	m.ledger.countFinisher(j, 1)
 	m.put(old, rec)
 	return rec, ""
 }

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -108,6 +109,68 @@ func TestFullBacklogDrains(t *testing.T) {
 	})
 }
 
+// TestConcurrentJobsFinish runs 64 jobs side by side, whose steps need three times a limit. A worker
+// of release 0.4 ignores the request to release a job, and resends a rejected save.
+func TestConcurrentJobsFinish(t *testing.T) {
+	const jobs, steps = 64, 12
+	for _, quota := range []int64{0, smallState / 4} {
+		for _, releases := range []bool{true, false} {
+			cluster := inSmallState(t)
+			a, size := cluster.agent("shop", &logv1.KeyQuota{MaxBytes: quota}), 3*cmp.Or(quota, smallState)/jobs/steps
+			ids := times(jobs, func() uint64 { return a.enqueue(&logv1.NewJob{}) })
+			for round := 0; cluster.m.Totals().Jobs > 0; round++ {
+				if cluster.pass(1000); round == 5000 {
+					t.Fatalf("quota %d, releases %t: %d jobs never finish", quota, releases, cluster.m.Totals().Jobs)
+				}
+				for claim := a.claim(); claim.GetFence() != 0; claim = a.claim() {
+					a.send(claim.GetFence(), &logv1.SaveCheckpoints{StartsStep: true})
+				}
+				for _, id := range ids {
+					j := cluster.job(id)
+					if j.GetState() != logv1.State_STATE_RUNNING {
+						continue
+					}
+					if j.GetResume().GetCheckpoints() == steps {
+						a.finish(j.GetFence(), succeeds(0))
+					} else if res := a.saveStep(j.GetFence(), size); releases && res.GetRefusal() != nil {
+						t.Fatalf("quota %d: a paid step cannot be saved: %v", quota, res)
+					} else if releases && res.GetSave().GetUsedUp() != "" {
+						a.must(&logv1.Command{By: a.name, Op: &logv1.Command_Release{Release: &logv1.Release{Session: a.session, Fences: []uint64{j.GetFence()}}}})
+					}
+				}
+				if round%50 == 8 {
+					cluster.reboot()
+				}
+			}
+		}
+	}
+}
+
+func (a *agent) saveStep(fence uint64, size int64) *logv1.Result {
+	step := &logv1.NewCheckpoint{Type: logv1.CheckpointType_CHECKPOINT_TYPE_STEP, Name: fmt.Sprint(a.index), Value: make([]byte, size)}
+	s := &logv1.SaveCheckpoints{Session: a.session, Fence: fence, Sequence: a.index, Checkpoints: []*logv1.NewCheckpoint{step}}
+	return a.apply(&logv1.Command{By: a.name, Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: s}}).Results[0]
+}
+
+func TestUserBeyondAQuotaWaitsForNoOtherUser(t *testing.T) {
+	cluster := newTeams(t, &logv1.Settings{MaxBytesPerUser: proto.Int64(100 * kib)})
+	a := cluster.agent("shop", nil)
+	for _, user := range []string{"ana", "ben"} {
+		fences := times(2, func() uint64 {
+			a.enqueue(&logv1.NewJob{User: user})
+			claim := a.claim()
+			a.step(claim, "first", make([]byte, 65*kib))
+			return claim.GetFence()
+		})
+		for i, want := range []string{"", "the quota max_bytes of its user"} {
+			if res := a.saveStep(fences[i], kib); res.GetRefusal() != nil || res.GetSave().GetUsedUp() != want {
+				t.Errorf("job %d of %s: %v", i, user, res)
+			}
+		}
+	}
+	cluster.reboot()
+}
+
 func TestStartedWorkOfOneTeamStopsNoOther(t *testing.T) {
 	cluster := inSmallState(t)
 	greedy, modest := cluster.agent("greedy", nil), cluster.agent("modest", nil)
@@ -122,7 +185,7 @@ func TestStartedWorkOfOneTeamStopsNoOther(t *testing.T) {
 	for i := 0; ; i++ {
 		step := &logv1.NewCheckpoint{Type: logv1.CheckpointType_CHECKPOINT_TYPE_STEP, Name: fmt.Sprint(i), Value: make([]byte, 100*kib)}
 		if refusal := greedy.send(fences[i%5], &logv1.SaveCheckpoints{Checkpoints: []*logv1.NewCheckpoint{step}}); refusal != nil {
-			if used := cluster.m.Totals().Bytes; refusal.GetReason() != logv1.Reason_REASON_STATE_FULL || used > smallState*3/2 {
+			if used := cluster.m.Totals().Bytes; refusal.GetReason() != logv1.Reason_REASON_STATE_FULL || used > smallState*2 {
 				t.Fatalf("%v with %d bytes", refusal, used)
 			}
 			break

@@ -86,6 +86,8 @@ func saveWarning(r *v1.SaveCheckpointsRequest, s *logv1.SaveResult) string {
 	case s.GetDropped():
 		return "The output or the error of a step was not saved, because the job has reached the limit of its replay data or a byte quota. " +
 			"A later attempt will lack that output, or run the failed step again. Use a store for large values, or divide the work among children."
+	case s.GetUsedUp() != "":
+		return "The job's next step is postponed until other jobs finish: their checkpoints have used up " + s.GetUsedUp() + "."
 	}
 	return ""
 }

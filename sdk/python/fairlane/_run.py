@@ -57,6 +57,7 @@ class Cancelled(Stopped):
 class Draining(Stopped):
     """The worker is shutting down, and the grace period has expired or the handler is between two steps.
 
+    It is also raised between two steps if the cluster has no space for the next one.
     If the handler raises, the job is released; if it returns, the job succeeds, unless a step was kept from starting.
     """
 

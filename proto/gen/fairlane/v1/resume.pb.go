@@ -861,7 +861,10 @@ type SaveCheckpointsResponse struct {
 	// renewed is true if no earlier attempt counts toward max_attempts.
 	Renewed bool `protobuf:"varint,6,opt,name=renewed,proto3" json:"renewed,omitempty"`
 	// warning is for the worker's log.
-	Warning       string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
+	// release is true if checkpoints are short of space. The worker should let running steps end, and
+	// release the job instead of starting another, as in a graceful shutdown.
+	Release       bool `protobuf:"varint,9,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,6 +946,13 @@ func (x *SaveCheckpointsResponse) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *SaveCheckpointsResponse) GetRelease() bool {
+	if x != nil {
+		return x.Release
+	}
+	return false
 }
 
 type EnqueueChildrenRequest struct {
@@ -1561,7 +1571,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
 	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x83\x02\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x9d\x02\n" +
 	"\x17SaveCheckpointsResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x16\n" +
@@ -1569,7 +1579,8 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06orders\x18\x04 \x03(\x04R\x06orders\x12-\n" +
 	"\x05waits\x18\x05 \x03(\v2\x17.fairlane.v1.WaitStatusR\x05waits\x12\x18\n" +
 	"\arenewed\x18\x06 \x01(\bR\arenewed\x12\x18\n" +
-	"\awarning\x18\b \x01(\tR\awarningJ\x04\b\a\x10\b\"{\n" +
+	"\awarning\x18\b \x01(\tR\awarning\x12\x18\n" +
+	"\arelease\x18\t \x01(\bR\areleaseJ\x04\b\a\x10\b\"{\n" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +

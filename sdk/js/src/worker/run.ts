@@ -111,7 +111,7 @@ const utf8 = new TextEncoder();
 const reasons: Record<Exclude<Stop, "TIMED_OUT">, string> = {
   LOST_CLAIM: "the claim was lost: the job may run on another worker, and this result will not be stored",
   CANCELLED: "the job was cancelled",
-  DRAINING: "the worker's shutdown grace period has expired",
+  DRAINING: "the worker's shutdown grace period has expired, or the job is released between two steps",
 };
 
 const noPrerequisites = Object.freeze(prerequisitesOf({}));

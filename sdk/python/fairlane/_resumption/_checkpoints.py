@@ -169,7 +169,7 @@ class Checkpoints(ABC):
         return self._value(saved), self._value(saved, "output")
 
     def begin_step(self) -> bool:
-        """Confirm the claim before a step's function, and report whether the worker is shutting down."""
+        """Confirm the claim before a step's function, and report whether the job must be released instead."""
         self._confirm()
         return False
 

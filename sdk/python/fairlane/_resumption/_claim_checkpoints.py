@@ -34,6 +34,7 @@ class ClaimCheckpoints(Checkpoints):
         self._claim = claim
         self._confirmed = -math.inf  # when the latest successful save was sent
         self._confirming = threading.Lock()
+        self._must_release = False  # the cluster has no space for another step
 
     def _confirm(self) -> None:
         with self._confirming:
@@ -47,7 +48,7 @@ class ClaimCheckpoints(Checkpoints):
 
     def begin_step(self) -> bool:
         self._confirm()
-        return self._session.draining
+        return self._must_release or self._session.draining
 
     def release(self) -> None:
         self._session.claims.stop(self._claim, Draining)
@@ -116,6 +117,7 @@ class ClaimCheckpoints(Checkpoints):
         response = run(session.core.call(method, build, call=Call(harmless=True), scope=session.scope))
         if method == SAVE:
             self._replay |= response.get("replay", False)
+            self._must_release |= response.get("release", False)
             claim.renewed |= response.get("renewed", False)
             self._confirmed = max(self._confirmed, sent)
             session.claims.renew(claim, sent)

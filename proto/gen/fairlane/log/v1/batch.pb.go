@@ -10034,7 +10034,9 @@ type SaveResult struct {
 	// dropped: there was no room for output or an error.
 	Dropped bool `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	// retried names a step or a wait that has had another outcome since the checked signal was asked for.
-	Retried       string `protobuf:"bytes,8,opt,name=retried,proto3" json:"retried,omitempty"`
+	Retried string `protobuf:"bytes,8,opt,name=retried,proto3" json:"retried,omitempty"`
+	// used_up names the limit for which the job must be released before its next step.
+	UsedUp        string `protobuf:"bytes,9,opt,name=used_up,json=usedUp,proto3" json:"used_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10121,6 +10123,13 @@ func (x *SaveResult) GetDropped() bool {
 func (x *SaveResult) GetRetried() string {
 	if x != nil {
 		return x.Retried
+	}
+	return ""
+}
+
+func (x *SaveResult) GetUsedUp() string {
+	if x != nil {
+		return x.UsedUp
 	}
 	return ""
 }
@@ -12207,7 +12216,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\xf5\x01\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\x8e\x02\n" +
 	"\n" +
 	"SaveResult\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12\x16\n" +
@@ -12217,7 +12226,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\arenewed\x18\x05 \x01(\bR\arenewed\x12\x18\n" +
 	"\aresumed\x18\x06 \x01(\x04R\aresumed\x12\x18\n" +
 	"\adropped\x18\a \x01(\bR\adropped\x12\x18\n" +
-	"\aretried\x18\b \x01(\tR\aretried\"x\n" +
+	"\aretried\x18\b \x01(\tR\aretried\x12\x17\n" +
+	"\aused_up\x18\t \x01(\tR\x06usedUp\"x\n" +
 	"\x0eChildrenResult\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x122\n" +
 	"\arefusal\x18\x02 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x1e\n" +

@@ -61,6 +61,8 @@ export interface SaveResponse {
 
 /** Saves makes the SaveCheckpoints requests of one attempt. */
 export class Saves {
+  /** mustRelease is true once the cluster has no space for another step. */
+  mustRelease = false;
   /** sequence is the number of the latest request. */
   sequence = 0;
   /** replays says whether the cluster records errors, order and waits. Once known, it is fixed for the attempt. */
@@ -166,6 +168,7 @@ export class Saves {
       renewed = response["renewed"] === true;
     this.confirmedAt = Math.max(this.confirmedAt, sent);
     this.replays ??= response["replay"] === true;
+    this.mustRelease ||= response["release"] === true;
     if (renewed) running.renew();
     if (warning) running.warn(warning, warning);
     if (response["cancelled"]) await calls.stop("CANCELLED");

@@ -49,7 +49,7 @@ export class ResumeState {
   /** wait and suspension are set once the attempt is suspended. The first is for people, the second for the cluster. */
   wait: Wait | undefined;
   suspension: Suspend | undefined;
-  /** isReleased is true if a shutdown has stopped the handler between steps. */
+  /** isReleased is true if a shutdown or a lack of space has stopped the handler between steps. */
   isReleased = false;
   readonly calls: ClaimCalls;
   readonly saves: Saves;
@@ -98,7 +98,7 @@ export class ResumeState {
   async beginStep(): Promise<{ draining: boolean }> {
     this.checkActive();
     await this.saves.confirmClaim();
-    return { draining: this.backend.isDraining?.() ?? false };
+    return { draining: this.saves.mustRelease || (this.backend.isDraining?.() ?? false) };
   }
 
   /** saveOutcome also polls these waits. `output` is undefined if it was too large to keep. */
