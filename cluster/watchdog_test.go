@@ -53,3 +53,20 @@ func TestStuckTransferEndsTheProcess(t *testing.T) {
 		})
 	}
 }
+
+func TestLeaderOutlastsAVoterThatCatchesUp(t *testing.T) {
+	const looks = int(idleLeader / healthLook)
+	var dog watchdog
+	v := vitals{applied: 7, waiting: true}
+	for range 10 {
+		v.copied += 8
+		for range looks {
+			if err := dog.look(v); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if errors.Join(dog.look(v), dog.look(v)) == nil {
+		t.Error("the leader continues although nothing is copied or committed")
+	}
+}
