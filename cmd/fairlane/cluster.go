@@ -240,7 +240,7 @@ so the digests must match.
 The command does not change the state and is safe to run at any time. It exits with status 1 if two
 digests differ or a node does not report one.`,
 	}
-	wait := cmd.Flags().Duration("wait", 10*time.Second, "how long to wait for lagging nodes, up to 1m")
+	wait := cmd.Flags().Duration("wait", time.Minute, "how long to wait for nodes to catch up and compute their digests, up to 1m")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *wait < time.Millisecond || *wait > time.Minute {
 			return usagef("--wait %v: expected 1ms to 1m", *wait)

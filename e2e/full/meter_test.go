@@ -141,18 +141,18 @@ func (m *meter) report() {
 	}
 }
 
-// checkLevel compares the means of the two halves of the time since the last restart. The margins
-// cover the phases of garbage collection and of log compaction.
+// checkLevel compares the two halves of the time since the last restart. A restart compacts the stored
+// values, and disk use then rises and falls with each snapshot, so it is compared with its earlier peak.
 func (m *meter) checkLevel(since float64) {
 	for node, samples := range m.samples {
 		end := samples[len(samples)-1].progress
-		_, early := summarize(samples, since, (since+end)/2)
+		earlyPeak, early := summarize(samples, since, (since+end)/2)
 		peak, late := summarize(samples, (since+end)/2, end)
 		m.t.Logf("node %d since the last restart:\nfirst half, mean:  %v\nsecond half, mean: %v\nsecond half, peak: %v", node, early, late, peak)
 		if late[resident] > early[resident]*5/4+32<<20 {
 			m.t.Errorf("the memory of node %d does not level off", node)
 		}
-		if late[disk] > early[disk]*5/4+128<<20 {
+		if late[disk] > earlyPeak[disk]+128<<20 {
 			m.t.Errorf("the disk use of node %d does not level off", node)
 		}
 	}
