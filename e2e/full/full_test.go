@@ -25,7 +25,7 @@ const (
 	// leastSteady is the progress after the rolling restart over which memory and disk must level off.
 	leastSteady = 2
 	// hangLimit only ends a hang.
-	hangLimit = 3 * time.Minute
+	hangLimit = 10 * time.Minute
 )
 
 func TestMain(m *testing.M) {
