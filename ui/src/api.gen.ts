@@ -1461,6 +1461,7 @@ export interface SaveCheckpointsResponse {
   waits?: WaitStatus[];
   renewed?: boolean;
   warning?: string;
+  release?: boolean;
 }
 
 export interface Schedule {
