@@ -141,23 +141,31 @@ var largeCommands = map[string]func(key string, session uint64, size int) *logv1
 // TestKeysShareAcrossClasses: two busy keys get the same bytes of the log, whatever each of them sends.
 func TestKeysShareAcrossClasses(t *testing.T) {
 	l := blocked(t)
-	for floodName, flood := range largeCommands {
-		for otherName, other := range largeCommands {
-			for _, size := range []int{7 << 10, 256 << 10} {
-				l.queue = queue{}
-				for range 40 {
-					submitted(t, l, flood("images", 7, size))
-					submitted(t, l, other("chat", 8, 16<<10))
-				}
-				got := make(map[string]int)
-				for range 100 {
-					for _, p := range l.pack().pending {
-						got[p.command.GetBy()] += p.bytes
-						submitted(t, l, p.command)
+	chatShare := func(smallJobs time.Time, commands ...*logv1.Command) float64 {
+		l.queue = queue{}
+		for _, c := range commands {
+			// A key stays busy only if no batch can take its whole backlog.
+			for queued := 0; queued <= bulkBytes; {
+				queued += submitted(t, l, c).bytes
+			}
+		}
+		got, total := make(map[string]int), 0
+		for total < 6*bulkBytes {
+			l.smallJobs = smallJobs
+			for _, p := range l.pack().pending {
+				got[p.command.GetBy()] += p.bytes
+				total += submitted(t, l, p.command).bytes
+			}
+		}
+		return float64(got["chat"]) / float64(total)
+	}
+	for batches, smallJobs := range map[string]time.Time{"short": time.Now().Add(time.Hour), "bulk": {}} {
+		for floodName, flood := range largeCommands {
+			for otherName, other := range largeCommands {
+				for _, size := range []int{7 << 10, 256 << 10} {
+					if share := chatShare(smallJobs, flood("images", 7, size), other("chat", 8, 16<<10)); share < 0.45 || share > 0.55 {
+						t.Errorf("in %s batches, %s got %.2f of the bytes beside %s of %d bytes, want half", batches, otherName, share, floodName, size)
 					}
-				}
-				if share := float64(got["chat"]) / float64(got["chat"]+got["images"]); share < 0.45 || share > 0.55 {
-					t.Errorf("%s got %.2f of the bytes beside %s of %d bytes, want half", otherName, share, floodName, size)
 				}
 			}
 		}
