@@ -18,7 +18,7 @@ func (s *slotRunner) callHandler(f RawHandler, c *claim) (result []byte, err err
 			return nil, err
 		}
 	}
-	s.running, c.raw.client, c.resume.goroutine = c, l.client, s.goroutine
+	s.running, c.resume.goroutine = c, s.goroutine
 	if len(l.worker.config.middleware) == 0 {
 		result, err = l.runHandler(c.ctx, f, c)
 	} else {

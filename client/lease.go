@@ -103,7 +103,7 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 		c.ctx = c.timed
 	}
 	c.out.sender, c.out.claim, c.out.interval = n.session.sender, c, flushAfter
-	c.raw.output, c.raw.actual, c.raw.resume = &c.out, &c.actual, &c.resume
+	c.raw.client, c.raw.output, c.raw.actual, c.raw.resume = n.session.client, &c.out, &c.actual, &c.resume
 	c.resume.claim, c.resume.owner = c, JobID(m.GetJob().GetCheckpointOwner())
 	c.resume.replayRecords = m.GetJob().GetReplayRecords() > 0
 	c.resume.stored, c.resume.unfinishedChildren = m.GetJob().GetCheckpoints() > 0 || c.resume.replayRecords, m.GetJob().GetChildren().GetUnfinished() > 0

@@ -3,11 +3,15 @@ package fairlane
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 func (w *world) enqueueWith(options ...EnqueueOption) JobID {
@@ -178,4 +182,21 @@ func TestAttemptsContextEndsBeforeTheSlotIsReused(t *testing.T) {
 			t.Errorf("%d attempts ran", len(contexts))
 		}
 	})
+}
+
+// TestTimeoutWhileTheHandlerStarts is for the race detector: another goroutine logs a timeout, and
+// reads the job to do so.
+func TestTimeoutWhileTheHandlerStarts(t *testing.T) {
+	var log strings.Builder
+	client := &Client{clock: newMachineClock(), logger: slog.New(slog.NewTextHandler(&log, nil))}
+	l := &workerSession{worker: NewWorker(client), client: client, logger: client.logger, claims: newClaims(client.clock), values: t.Context()}
+	s := newSlotRunner(newLane(l, 0, "*:1", 1), t.Context())
+	c := l.claims.add(s.lane, &fairlanev1.Claim{Fence: 1, MaxRunMs: 1, Job: &fairlanev1.Job{Id: 7}}, client.clock.now())
+	var logging sync.WaitGroup
+	logging.Go(func() { l.logTimeout(c) })
+	_, err := s.callHandler(func(context.Context, *RawJob) ([]byte, error) { return nil, nil }, c)
+	logging.Wait()
+	if err != nil || !strings.Contains(log.String(), `"attempt timed out" job=7`) {
+		t.Errorf("the handler returned %v, and the log has %q", err, log.String())
+	}
 }
