@@ -18,6 +18,9 @@ type life struct {
 	*chaos
 	worker *harness.Worker
 	over   <-chan struct{} // closed when this life ends
+	// claiming numbers the calls that can return a claim. Unlike a request number, each stays open
+	// until its claim is in held.
+	claiming *harness.Session
 
 	mu        sync.Mutex
 	held      map[uint64]uint64 // fence to job: what heartbeats keep
@@ -39,7 +42,7 @@ func (c *chaos) work(ctx context.Context, rng *rand.Rand, name, lanes string) er
 		}
 		c.mu.Unlock()
 		span, end := context.WithTimeout(ctx, time.Duration(4000+rng.IntN(8000))*time.Millisecond)
-		l := &life{chaos: c, worker: worker, over: span.Done(), held: make(map[uint64]uint64),
+		l := &life{chaos: c, worker: worker, over: span.Done(), claiming: harness.NewSession(worker.ID), held: make(map[uint64]uint64),
 			abandoned: make(map[uint64]bool), strangers: make(map[uint64]uint64)}
 		err = l.live(ctx, rng)
 		end()
@@ -90,11 +93,13 @@ func (l *life) claimer(ctx context.Context, rng *rand.Rand, party int, lane uint
 	for !l.ends() {
 		if claim == nil {
 			op := history.Op{Party: party, Kind: history.Claim, Session: l.worker.ID, Lane: lane, Call: l.record.Now()}
+			call := l.claiming.Begin()
 			answer, err := l.worker.Claim(ctx, lane, 500*time.Millisecond)
 			if err != nil {
 				return fmt.Errorf("claim: %w", err)
 			}
 			claim = l.took(op, answer)
+			l.claiming.End(call)
 		}
 		if claim == nil {
 			if err := sleep(ctx, time.Duration(5+rng.IntN(20))*time.Millisecond); err != nil {
@@ -171,6 +176,7 @@ func (l *life) run(ctx context.Context, rng *rand.Rand, party int, claim *fairla
 }
 
 func (l *life) finish(ctx context.Context, op history.Op, request *fairlanev1.FinishRequest) (*fairlanev1.Claim, error) {
+	defer l.claiming.End(l.claiming.Begin())
 	op.Call = l.record.Now()
 	answer, err := l.worker.Finish(ctx, request)
 	op.Return, op.Number = l.record.Now(), request.GetNumber()
@@ -278,7 +284,7 @@ func (l *life) beat(ctx context.Context) error {
 // handBack releases claims of this session that it knows nothing of, once no call that was open when they were first
 // seen can still bring them.
 func (l *life) handBack(ctx context.Context, unlisted []uint64) error {
-	lowest, last := l.worker.Lowest(), l.worker.Last()
+	lowest, last := l.claiming.Lowest(), l.claiming.Last()
 	var lost []uint64
 	l.mu.Lock()
 	for _, fence := range unlisted {
