@@ -2,6 +2,7 @@ package fairlane
 
 import (
 	"container/heap"
+	"runtime"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/client/internal/goroutine"
@@ -30,6 +31,9 @@ const (
 	maxBusyDelay = 200 * time.Millisecond
 	// After carefulPauses, that applies only to the first of several concurrent outcomes.
 	carefulPauses = 8
+	// When the timer is later than maxLateness, the handler's goroutines had no CPU either. The excess
+	// does not count toward an extension.
+	maxLateness = 20 * time.Millisecond
 	// minPause is the shortest pause that is worth a timer.
 	minPause = 200 * time.Microsecond
 )
@@ -48,6 +52,7 @@ type sequencer struct {
 	reacted            time.Time     // when the handler has probably reacted to the latest outcome
 	reactExtra         time.Duration // how much later that can be in a busy process
 	timer              *time.Timer
+	alarm              alarm // for which timer is set
 }
 
 type outcomeHeap []*operation
@@ -64,7 +69,18 @@ func (h *outcomeHeap) Pop() any {
 }
 
 // alarm collects the earliest time at which a decision has to be made again.
-type alarm struct{ now, next time.Time }
+type alarm struct {
+	now, next time.Time
+	stalled   time.Duration // the lateness beyond maxLateness, summed over consecutive alarms
+}
+
+// following returns the alarm for the decision after a's.
+func (a *alarm) following(now time.Time) alarm {
+	if a.next.IsZero() {
+		return alarm{now: now}
+	}
+	return alarm{now: now, stalled: a.stalled + max(now.Sub(a.next)-maxLateness, 0)}
+}
 
 // reached reports whether t has passed, and otherwise sets the alarm.
 func (a *alarm) reached(t time.Time) bool {
@@ -83,7 +99,7 @@ func (a *alarm) passed(t time.Time, extra time.Duration) bool {
 	if !a.reached(t) {
 		return false
 	}
-	return a.now.Sub(t) >= extra || !goroutine.OthersBusy() || a.reached(a.now.Add(time.Millisecond))
+	return extra == 0 || a.now.Sub(t)-a.stalled >= extra || !goroutine.OthersBusy() || a.reached(a.now.Add(time.Millisecond))
 }
 
 // unlock does whatever the caller's changes have made possible, and releases r.mu.
@@ -95,7 +111,7 @@ func (r *resumption) unlock() {
 	if r.stopped() != nil {
 		return
 	}
-	a := alarm{now: time.Now()}
+	a := r.alarm.following(time.Now())
 	missing := r.deliver(&a)
 	// A missing record inside a step is called only if that step starts.
 	if r.replaying == 0 || missing != nil && missing.listed.GetParent() != "" {
@@ -105,8 +121,10 @@ func (r *resumption) unlock() {
 		}
 	}
 	r.watchIdle(&a)
+	r.alarm = a
 	if !a.next.IsZero() {
 		r.timer = time.AfterFunc(a.next.Sub(a.now), func() {
+			runtime.Gosched() // a timer's goroutine otherwise overtakes those that wait for a CPU
 			r.mu.Lock()
 			r.unlock()
 		})
@@ -152,6 +170,7 @@ func (r *resumption) hasReacted(op *operation, a *alarm) bool {
 func (r *resumption) noteDelivery(op *operation) {
 	r.delivering, r.last, r.delivered = nil, op.order, max(r.delivered, op.order)
 	r.deliveries++
+	r.alarm = alarm{}
 	if !r.hasRivals(op) {
 		return
 	}

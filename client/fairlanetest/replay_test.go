@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -64,6 +65,49 @@ func TestALateLoserStillLoses(t *testing.T) {
 			})
 		}
 	})
+}
+
+// In the replay, other handlers keep the winner from the CPU for much longer than the SDK's pause.
+func TestAWinnerThatWaitsForTheCPUStillWins(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	var saved fairlanetest.Checkpoints
+	for _, competitors := range []int{0, 25} {
+		resume(t.Context(), &saved, func(ctx context.Context, job *plainJob) error {
+			racing, decide := context.WithCancel(ctx)
+			ended, started := make(chan string, 2), make(chan struct{})
+			go func() {
+				close(started)
+				_, _ = fairlane.Step(ctx, job, "loser", func(context.Context) (any, error) { return <-racing.Done(), nil })
+				ended <- "loser"
+			}()
+			go func() {
+				<-started
+				_ = step(ctx, job, "winner", 1)
+				for range competitors {
+					go spin(racing)
+				}
+				for range 3 {
+					runtime.Gosched()
+				}
+				ended <- "winner"
+			}()
+			if <-ended != "winner" {
+				t.Errorf("the loser won attempt %d", job.Attempt)
+			}
+			decide()
+			<-ended
+			return nil
+		})
+	}
+}
+
+// spin uses the CPU until ctx is done.
+func spin(ctx context.Context) {
+	for {
+		if ctx.Err() != nil {
+			return
+		}
+	}
 }
 
 func TestADeployThatReversesOrRemovesStepsIsNotSlow(t *testing.T) {
