@@ -333,6 +333,7 @@ func closeWhenDraining(draining chan struct{}) fairlane.WorkerOption {
 // TestGoSDKReplaysTheLargestJob saves and replays as many concurrent steps as a job can have.
 func TestGoSDKReplaysTheLargestJob(t *testing.T) {
 	testenv.Long(t)
+	testenv.WithoutRace(t) // decoding 120 MB of JSON would starve the other tests for many minutes
 	t.Parallel()
 	g := newGoResume(t, harness.Start(t, harness.Options{Nodes: 1, Plain: true}))
 	g.ctx = t.Context() // a slow disk needs minutes
