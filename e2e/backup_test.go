@@ -375,14 +375,14 @@ func tarWithPath(t *testing.T, path string) []byte {
 	return out.Bytes()
 }
 
-// gzipBomb is a small file of 64 MiB.
+// gzipBomb is a small file of 64 MiB. It repeats one member, because the race detector makes compression slow.
 func gzipBomb(t *testing.T) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
-	_, err := w.Write(make([]byte, 64<<20))
+	_, err := w.Write(make([]byte, 1<<20))
 	if err = errors.Join(err, w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	return out.Bytes()
+	return bytes.Repeat(out.Bytes(), 64)
 }

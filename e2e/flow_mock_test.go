@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -105,6 +107,20 @@ func (m *mockAPI) stopRejecting() []uint64 {
 	return slices.Collect(maps.Keys(m.rejected))
 }
 
+// getJobs reads jobs concurrently, because each read waits for a commit, which they can then share.
+func getJobs(ctx context.Context, cluster *harness.Cluster, ids []uint64) ([]*fairlanev1.Job, error) {
+	jobs := make([]*fairlanev1.Job, len(ids))
+	var group errgroup.Group
+	group.SetLimit(32)
+	for i, id := range ids {
+		group.Go(func() (err error) {
+			jobs[i], err = cluster.Get(ctx, id)
+			return err
+		})
+	}
+	return jobs, group.Wait()
+}
+
 // check compares what the mock received with the limits, once no job runs.
 func (m *mockAPI) check(ctx context.Context, t *testing.T, cluster *harness.Cluster) {
 	m.mu.Lock()
@@ -113,11 +129,8 @@ func (m *mockAPI) check(ctx context.Context, t *testing.T, cluster *harness.Clus
 	m.checkConcurrency(t)
 	starts, tokens := charges{}, charges{}
 	var poolClaims, pauses []int64
-	for id, requests := range m.received {
-		job, err := cluster.Get(ctx, id)
-		if err != nil {
-			t.Fatal(err)
-		}
+	for _, job := range checked(getJobs(ctx, cluster, slices.Collect(maps.Keys(m.received))))(t) {
+		id, requests := job.GetId(), m.received[job.GetId()]
 		// With max_attempts 1, a job would fail if a 429 counted.
 		if job.GetState() != fairlanev1.JobState_JOB_STATE_SUCCEEDED || job.GetCharged() != 0 || requests != 1+m.rejected[id] {
 			t.Errorf("after %d requests, of which %d got a 429: %v", requests, m.rejected[id], job)
