@@ -30,7 +30,7 @@ def end_attempt(run: Run, error: BaseException | None) -> None:
 
 
 def _runs_again(run: Run, *, succeeded: bool = False) -> bool:
-    why = run._sink.why(0)
+    why = run._sink.peek()
     if why is None or (why is Draining and succeeded):
         return bool(run._retried)
     return run.will_retry(why())

@@ -39,7 +39,7 @@ class Stopped(BaseException):
 
 
 class ClaimLost(Stopped):
-    """The worker lost its claim, so the job may run on another worker. This attempt's result will not be stored."""
+    """The worker lost its claim or cannot renew it, so the job may run on another worker. This attempt's result will not be stored."""
 
     reason = "LOST_CLAIM"
 
@@ -155,8 +155,14 @@ def decisive(error: BaseException, retries: Callable[[BaseException], bool] | No
 
 
 class Sink(Protocol):
-    """Where a run's output goes, and what tells that it is over."""
+    """Where a run's output goes, and what tells that it is over.
 
+    Calling ``why`` counts as observing an outage stop, which makes ``partial`` true. ``peek`` ignores that stop until then.
+    """
+
+    @property
+    def partial(self) -> bool: ...
+    def peek(self) -> type[Stopped] | None: ...
     def write(self, data: bytes, wait: bool) -> None: ...
     def set_interval(self, seconds: float) -> None: ...
     def crowded(self) -> bool: ...
@@ -344,7 +350,10 @@ class Run(Resumable):
         self._sink.set_cost(int(cost))
 
     def stopped(self, within: Duration = timedelta(0)) -> bool:
-        """Return whether the handler should stop, waiting up to ``within``. Poll this in threads, which cannot be killed."""
+        """Return whether the handler should stop, waiting up to ``within``. Poll this in threads, which cannot be killed.
+
+        Once this has returned True because of an outage, no later result, step or cursor of this attempt is stored.
+        """
         return self._sink.why(duration(within, "within").total_seconds()) is not None
 
     def check(self) -> None:

@@ -59,6 +59,11 @@ class Worker:
     ``exit_when_idle`` stops the worker once it has had no job for that long and the cluster confirms that no job is ready
     for it. ``run`` and ``join`` then return. With 0, it runs until nothing is ready. This never interrupts a job.
 
+    After three quarters of a lease without an acknowledged heartbeat, a handler is told to stop. Its result and steps are
+    kept unless it observed that stop before they completed. ``run_through_outages=True`` disables this stop. In a network
+    partition, the job can then run on another worker while this handler is still running, outside concurrency caps and
+    named limits. The cluster still rejects the result and steps of a lost claim.
+
     ``processes=True`` runs handlers in child processes. Use it for code that holds the GIL, can crash, or must be
     killed on cancellation or timeout, together with the threads and programs that it started. A handler that is still
     running after ``stop_within`` is interrupted with an exception, and killed 3 seconds later. Each process runs one job
@@ -100,6 +105,7 @@ class Worker:
         prune_schedules: str | None = None,
         warm: int = 1,
         exit_when_idle: Duration | None = None,
+        run_through_outages: bool = False,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -122,6 +128,9 @@ class Worker:
         self._exit_when_idle = seconds(exit_when_idle, "exit_when_idle")
         if self._exit_when_idle is not None and self._exit_when_idle < 0:
             raise InvalidArgument(f"exit_when_idle is {exit_when_idle!r}; expected 0 or more, or None to keep an idle worker running")
+        if run_through_outages not in (True, False):  # the string "false" must not enable it
+            raise InvalidArgument(f"run_through_outages is {run_through_outages!r}; expected True or False")
+        self._run_through_outages = run_through_outages
         warn_of_none(user=user)
         self._default_name = not name
         name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"

@@ -124,7 +124,10 @@ _FC34218 = [
     ),
 ]
 
+_OBSERVED_STOP = _private("test_lease.py", {"(silent.why, renewed.why)": "(claims.observe(silent), claims.observe(renewed))"})
+
 _246FB86 = [
+    *_OBSERVED_STOP,
     _REJECTED_OUTPUT,
     *_private("django_project/builtin_tasks.py", {"_results import _exception_path": "_errors import exception_path as _exception_path"}),
     *(Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), _HYPHENS) for old in ('queue_name="my-queue"', '["a-b"]')),
@@ -174,6 +177,7 @@ _246FB86 = [
 ]
 
 _825FA3E3 = [
+    *_OBSERVED_STOP,
     _REJECTED_OUTPUT,
     *(
         Difference("test_resume.py", old, new, "corrected: a step's key differs between clusters")

@@ -113,6 +113,14 @@ def perform(steps: list[Any], run: Run, children: dict[str, Child[Any]]) -> Any:
             while not (word == "hold" and str(run.id) in let_go) and not run.stopped(timedelta(milliseconds=20)):
                 pass
             run.check()
+        elif word == "busy":
+            while str(run.id) not in let_go:
+                time.sleep(0.02)
+        elif word == "notice_stop":
+            try:
+                perform([["hold"]], run, children)
+            except Stopped as stop:
+                event("stopped", run, stop.reason)
         elif word == "step":
             values.append(run.step(rest[0], announced, rest[0], perform, rest[1], run, children))
         elif word == "count":
@@ -153,6 +161,11 @@ async def perform_async(steps: list[Any], run: Run, children: dict[str, Child[An
             except asyncio.CancelledError:
                 run.check()
                 raise
+        elif word == "notice_stop":
+            try:
+                await perform_async([["hold"]], run, children)
+            except Stopped as stop:
+                event("stopped", run, stop.reason)
         elif word == "step":
             values.append(await run.aio.step(rest[0], announced, rest[0], perform_async, rest[1], run, children))
         elif word == "count":
@@ -329,6 +342,7 @@ class Adapter:
             grace=ms(options.get("graceMs", 30_000)),
             stop_within=ms(options.get("stopWithinMs", 10_000)),
             processes=options.get("processes", False),
+            run_through_outages=options.get("runThroughOutages", False),
             warm=options.get("warm", 1),
             exit_when_idle=ms(options["exitWhenIdleMs"]) if "exitWhenIdleMs" in options else None,
         )

@@ -19,4 +19,4 @@ class LeaseTest(unittest.TestCase):
             clock.return_value = 145
             self.assertEqual((silent.left(), renewed.left()), (0, 0.5))
             self.assertIs(next(iter(claims.watch())), silent)
-        self.assertEqual((silent.why, renewed.why), (ClaimLost, None))
+        self.assertEqual((claims.observe(silent), claims.observe(renewed)), (ClaimLost, None))

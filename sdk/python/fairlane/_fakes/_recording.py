@@ -17,6 +17,7 @@ class Recorder:
     """Keeps what a handler writes and reports."""
 
     grace = 0.01  # seconds of idleness before a suspension, which a test spends on every wait
+    partial = False
     open_checkpoints: Callable[[], Checkpoints]
     _checkpoints: Checkpoints | None = None
 
@@ -57,6 +58,9 @@ class Recorder:
 
     def why(self, within: float) -> type[Stopped] | None:
         return self.stop
+
+    def peek(self) -> type[Stopped] | None:
+        return self.why(0)
 
 
 class RecordingRun(Run):

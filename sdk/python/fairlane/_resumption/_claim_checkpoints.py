@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .._control import explaining_old_nodes
 from .._errors import FairlaneError
@@ -49,6 +49,13 @@ class ClaimCheckpoints(Checkpoints):
     def begin_step(self) -> bool:
         self._confirm()
         return self._must_release or self._session.draining
+
+    def save(self, *args: Any, **options: Any) -> Message:
+        self._claim.saves.add(threading.get_ident())
+        try:
+            return super().save(*args, **options)
+        finally:
+            self._claim.saves.discard(threading.get_ident())
 
     def release(self) -> None:
         self._session.claims.stop(self._claim, Draining)
@@ -101,7 +108,10 @@ class ClaimCheckpoints(Checkpoints):
                 give_up = min(give_up, clock() + QUOTA_PATIENCE)
                 if method != SAVE or error.reason not in QUOTA_REASONS or claim.why or clock() >= give_up:
                     raise
-            session.claims.wait_stopped(claim, QUOTA_PAUSE)
+            if claim.outage_stop:  # wait_stopped would return immediately
+                session.scope_sleep(QUOTA_PAUSE)
+            else:
+                session.claims.wait_stopped(claim, QUOTA_PAUSE)
 
     def _call(self, method: str, message: Message) -> Message:
         session, claim = self._session, self._claim

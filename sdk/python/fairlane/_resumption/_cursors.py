@@ -41,6 +41,7 @@ def encode_cursor(name: str, value: Any) -> bytes:
 
 def save(resume: Resume, name: str, data: bytes) -> None:
     """Store a cursor."""
+    resume.check_complete()
     with resume.tracking(Operation()):
         resume.report_echoes()
         resume.checkpoints.save(CURSOR, name, data)

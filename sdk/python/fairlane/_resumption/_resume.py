@@ -156,6 +156,11 @@ class Resume:
         if why := self._sink.why(0):
             raise why
 
+    def check_complete(self) -> None:
+        """Raise if a value that is produced now may be partial, because the handler has observed an outage stop."""
+        if self._sink.partial and (why := self._sink.why(0)):
+            raise why
+
     def check_failure(self) -> None:
         """Raise the error that was passed to ``fail``, if any."""
         if self.failure:
@@ -268,7 +273,7 @@ class Resume:
                 return
             self._closed = True
         while not all(one.is_stranded() for one in self.sequencer.active.copy()):
-            why = self._sink.why(0)
+            why = self._sink.peek()
             if why or not self.suspension:
                 self._give_up = min(self._give_up, clock() + PATIENCE)
             if clock() >= self._give_up or (why and why.reason == "LOST_CLAIM"):

@@ -168,6 +168,8 @@ class Step:
             operation.running = False
         if operation.interrupted:  # the function has caught a suspension, so this outcome is not the step's
             raise resume.suspension.error() if resume.suspension else asyncio.CancelledError
+        if self._error is None:
+            resume.check_complete()
         await operation.call(self._save, value, clock() - began)
 
     def _save(self, value: Any, seconds: float) -> None:

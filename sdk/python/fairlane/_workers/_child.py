@@ -18,6 +18,7 @@ import select
 import struct
 import sys
 import threading
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
@@ -29,7 +30,7 @@ from .._middleware import Middleware
 from .._network._core import logger
 from .._resumption._checkpoints import Checkpoints
 from .._resumption._pipe_checkpoints import CLOSED, PipeCheckpoints
-from .._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Snooze, Stopped, TimedOut
+from .._run import Cancelled, ClaimLost, Discard, GiveBack, RateLimited, RetryAfter, Snooze, Stopped, TimedOut
 from .._task import Task
 from . import _child_logging, _programs, _signals
 from ._execute import ATTEMPTS, execute
@@ -41,7 +42,6 @@ from ._leftovers import Leftovers
 from ._lifespan import Around, JobContexts, Lifespan
 from ._loop import drive, replace_closed_loop, result_of, shared_loop, start
 
-_REASONS: dict[str, type[Stopped]] = {why.__name__: why for why in (ClaimLost, TimedOut, Cancelled, Draining)}
 _HEAD = struct.Struct("<IQ?")  # of a piece of a note: the process, the note's number, and whether this is the last piece
 _PIECE = getattr(select, "PIPE_BUF", 512) - _HEAD.size - 4  # Connection adds 4 bytes
 
@@ -102,8 +102,10 @@ class PipeSink:
         self.fence = fence
         self.work = ExecutorWork(stop_within)
         self.reason: type[Stopped] | None = None
+        self.partial = False  # the handler has observed the outage stop
+        self._outage_stop = False
         self.when_stopped: Callable[[], object] | None = None
-        self._stopped = threading.Event()
+        self.stopped = threading.Event()
         self._pipe = pipe
         self._sending = threading.Lock()
         self._over = False
@@ -111,10 +113,18 @@ class PipeSink:
         self._asking = threading.Lock()
         self.pages: queue.SimpleQueue[dict[str, Any] | BaseException] = queue.SimpleQueue()
 
-    def stop(self, reason: type[Stopped]) -> None:
-        """Tell the handler to stop."""
+    def stop(self, reason: type[Stopped] | None, outage_stop: bool, partial: bool) -> None:
+        """Adopt the state of the worker's claim. The first call tells the handler to stop."""
+        if partial:
+            self.partial = True
+        self._outage_stop = outage_stop
         self.reason = reason
-        self._stopped.set()
+        if not self.stopped.is_set():
+            self.stopped.set()
+            self.cancel()
+
+    def cancel(self) -> None:
+        """Cancel the handler if it is a coroutine."""
         if callback := self.when_stopped:
             callback()
 
@@ -136,8 +146,8 @@ class PipeSink:
 
     def write(self, data: bytes, wait: bool) -> None:
         """Append to the output."""
-        if self.reason in (ClaimLost, TimedOut, Cancelled):
-            raise self.reason
+        if (why := self.peek()) in (ClaimLost, TimedOut, Cancelled):
+            raise why
         self.send("write", data)
 
     def set_interval(self, seconds: float) -> None:
@@ -180,9 +190,20 @@ class PipeSink:
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
+        if os.getpid() != self._pid:  # no stop reaches a forked process, and it could not record an observation
+            if within > 0 and not self.peek():
+                time.sleep(within)
+            return self.peek()
         if within > 0:
-            self._stopped.wait(within)
-        return self.reason
+            self.stopped.wait(within)
+        if self._outage_stop and not self.partial:
+            self.send("observed")  # first, so that no other thread's result can overtake it
+            self.partial = True
+        return self.peek()
+
+    def peek(self) -> type[Stopped] | None:
+        """Like ``why``, but ignore an outage stop that the handler has not observed."""
+        return ClaimLost if self.partial and self.reason not in (TimedOut, Cancelled) else self.reason
 
 
 class _Loop:
@@ -225,9 +246,15 @@ class _Loop:
         self.used = True
         task = start(self.loop, awaitable)
         if sink:
-            sink.when_stopped = lambda: self.loop.call_soon_threadsafe(task.cancel)
-            if sink.reason:
-                task.cancel()
+
+            def cancel() -> None:
+                if not task.done():
+                    sink.why(0)  # a cancellation counts as observing the stop
+                    task.cancel()
+
+            sink.when_stopped = lambda: self.loop.call_soon_threadsafe(cancel)
+            if sink.stopped.is_set():
+                cancel()
         drive(self.loop, task)
         if sink:
             sink.when_stopped = None
@@ -269,12 +296,12 @@ class _Process:
                 word, *rest = self._pipe.recv()
                 if word == "stop":
                     if sink and sink.fence == rest[0]:
-                        sink.stop(_REASONS.get(rest[1], ClaimLost))
+                        sink.stop(*rest[1:])
                     continue
                 if word == "interrupt":
                     if sink and sink.fence == rest[0]:
                         sink.work.overdue = True
-                        sink.stop(_REASONS[rest[1]])  # this cancels a coroutine again
+                        sink.cancel()
                         self._interrupter.pending = sink.reason
                     continue
                 if word == "prerequisites":

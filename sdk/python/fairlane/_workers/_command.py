@@ -94,6 +94,7 @@ def _worker(flags: Namespace, application: Application) -> Worker:
         "grace": hurried if flags.grace is None else flags.grace,
         "stop_within": hurried if flags.stop_within is None else flags.stop_within,
         "exit_when_idle": flags.exit_when_idle,
+        "run_through_outages": flags.run_through_outages,
         "memory": flags.memory,
         "resources": dict(flags.resource or ()),
         "warm": flags.warm,

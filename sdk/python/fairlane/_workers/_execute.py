@@ -89,6 +89,8 @@ def _ended(task: Task[Any, Any], run: Run, result: bytes, error: BaseException |
             resume.finish(error)
         except (FairlaneError, Stopped) as failed:
             error = failed if error is None else error
+    if error is not None:
+        run._sink.why(0)  # a failure after an outage stop counts as observing it
     end_attempt(run, error)
     return (result, None) if error is None else (b"", _reported(task, error))
 

@@ -74,7 +74,7 @@ class ExecutorWork:
 
 def is_stopped(run: Run, raised: bool) -> bool:
     """Report whether a handler's attempt was cut short. During a shutdown, one that returns has succeeded."""
-    why = run._sink.why(0)
+    why = run._sink.why(0) if raised else run._sink.peek()
     return why is not None and (raised or why is not Draining)
 
 

@@ -81,6 +81,12 @@ def add_flags(parser: ArgumentParser) -> None:
         metavar="DURATION",
         help="exit after this long without a job; 0 exits as soon as no job is ready (default: never)",
     )
+    add(
+        "--run-through-outages",
+        action="store_true",
+        help="keep handlers running while no node is reachable; in a network partition, a job can then also run on another worker, "
+        "outside concurrency caps and named limits (default: stop handlers after three quarters of a lease)",
+    )
     add("--memory", type=_size, metavar="SIZE", help="memory budget of all lanes together, such as 24GiB (default: no limit)")
     add("--resource", type=_resource, action="append", metavar="NAME=COUNT", help="a counted resource, such as gpu=2; can be repeated")
     add("--warm", type=_count, metavar="N", help="how many affinities, such as models, the worker keeps loaded; at most 8 (default: 1)")

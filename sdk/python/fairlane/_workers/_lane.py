@@ -189,8 +189,10 @@ class Lane:
         began = clock()
         size, report, pause = self._attempt(claim)
         seconds = clock() - began
+        if "success" not in report or claim.state is State.CUT:
+            self._await_saves(claim)
         before = claims.returned(claim)
-        if before is not State.HELD or ("success" not in report and claim.why is Draining):
+        if before is not State.HELD or ("success" not in report and (claim.why is Draining or claim.outage_stop)):
             return self._leave(claim, before)
         if pause is not None and (claim.cost is None or claim.why is not Cancelled):  # a release does not charge limits the cost
             self._leave(claim, before)
@@ -198,6 +200,12 @@ class Lane:
             run(session.taking.sleep(pause))
             return None
         return self._finish(claim, report, size, seconds)
+
+    def _await_saves(self, claim: Claim) -> None:
+        """Keep the end of a claim from overtaking the saves that an outage has delayed."""
+        if claim.outage_stop or self.session.unanswered:
+            while claim.saves and claim.state is not State.LOST:
+                self.session.scope_sleep(0.05)
 
     def _attempt(self, claim: Claim) -> tuple[int, Message, float | None]:
         """Run the handler. Returns the size of its result, its outcome, and the pause in seconds if it gave the job back."""
@@ -215,7 +223,7 @@ class Lane:
         if error is not None:
             if pause is not None:
                 logger.warning("releasing job %d: %s", claim.id, str(error))
-            elif not claim.why:
+            elif not claim.why and not claim.outage_stop:
                 log_error(claim, error)
             free_locals(error)
             del error  # its traceback refers to this frame

@@ -1,9 +1,15 @@
-"""Claims: the jobs in the hands of a worker, and for how long they may be used."""
+"""Claims: the jobs in the hands of a worker, and for how long they may be used.
+
+After three quarters of a lease without an acknowledged heartbeat, the worker requests an outage stop. The claim is still renewed, and
+the SDK treats it like any other until the handler observes that stop. Whatever completes afterwards may be partial and is never offered.
+"""
 
 from __future__ import annotations
 
 import math
+import os
 import threading
+import time
 from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, Any
@@ -31,7 +37,7 @@ class State(Enum):
 
     HELD = "the handler runs, or will"
     FINISHING = "the handler has returned, and its outcome is on the way"
-    CUT = "no sign came from the cluster for too long; to be released, if it still stands"
+    CUT = "the handler has observed the outage stop; to be released when it returns"
     LOST = "the cluster said that it is over"
 
 
@@ -52,12 +58,15 @@ class Claim:
         self._began = granted
         self.state = State.HELD
         self.started = False
-        self.why: type[Stopped] | None = None  # the handler should end
+        self.completed = False  # the handler's result exists, so the outage stop can no longer affect it
+        self.outage_stop = False  # it was requested
+        self.why: type[Stopped] | None = None  # the handler should end; an outage stop sets this only once it is observed
         self.told = 0.0  # since when
         self.stopped: threading.Event | None = None  # created for the first thread that waits, because most jobs have none
         self.when_stopped: list[Callable[[], object]] = []
         self.output: Output | None = None
         self.cost: int | None = None  # as the handler reported it
+        self.saves: set[int] = set()  # the threads that are saving a checkpoint
         self.renewed = False  # a new step has renewed the job's attempts
         # Where the handler runs, for the stack of one that hangs.
         self.thread = 0
@@ -105,9 +114,15 @@ class ClaimedRun(Run):
 
 
 class Claims:
-    """What a session holds, as far as we know. Safe for threads."""
+    """What a session holds, as far as we know. Safe for threads.
 
-    def __init__(self, heartbeat: float = math.inf) -> None:
+    If an outage lasts another ``enforce_after`` seconds, its stop counts as observed, so that the handler's process is interrupted.
+    """
+
+    def __init__(self, heartbeat: float = math.inf, *, run_through_outages: bool = False, enforce_after: float = math.inf) -> None:
+        self._run_through_outages = run_through_outages
+        self._enforce_after = enforce_after
+        self._pid = os.getpid()
         self._lock = threading.RLock()
         self.changed = threading.Condition(self._lock)
         self._heartbeat = heartbeat  # the session's interval, in seconds
@@ -141,7 +156,7 @@ class Claims:
     def listed(self) -> list[Claim]:
         """Give what a heartbeat names: what a handler or its outcome still needs."""
         with self._lock:
-            return [claim for claim in self._held.values() if claim.state in (State.HELD, State.FINISHING)]
+            return [claim for claim in self._held.values() if claim.state is not State.LOST]
 
     def next_beat(self, most: float) -> float:
         """Seconds until a claim wants a heartbeat, at most so many."""
@@ -179,35 +194,64 @@ class Claims:
         """Tell the handler to end. ``state``: the claim is no longer held. It reports whether this call did it."""
         with self._lock:
             if state:
-                if claim.state is not State.HELD:
+                if claim.state not in (State.HELD, State.CUT):
                     return False
                 claim.state = state
                 if state is State.LOST and claim.is_overdue():
                     why = TimedOut
-            elif claim.why:
+            elif claim.why and not (claim.state is State.CUT and why is Cancelled):
                 return False
             claim.told = claim.told or clock()
             claim.why = why
-            callbacks, claim.when_stopped = claim.when_stopped, []
-            if claim.stopped:
-                claim.stopped.set()
-            self.changed.notify_all()
+            callbacks = self._wake(claim)
         for callback in callbacks:
             callback()
         return True
 
+    def _wake(self, claim: Claim) -> list[Callable[[], object]]:
+        """Wake the threads that wait for a stop, and return the callbacks to call after releasing the lock."""
+        callbacks, claim.when_stopped = claim.when_stopped, []
+        if claim.stopped:
+            claim.stopped.set()
+        self.changed.notify_all()
+        return callbacks
+
+    def _request_outage_stop(self, claim: Claim) -> bool:
+        with self._lock:
+            if claim.state is not State.HELD:
+                return False
+            claim.outage_stop = True
+            callbacks = self._wake(claim)
+        for callback in callbacks:
+            callback()
+        return True
+
+    def observe(self, claim: Claim) -> type[Stopped] | None:
+        """Return why the handler should stop, and record that it knows. Call this before the handler can react."""
+        if not claim.outage_stop or os.getpid() != self._pid:  # a forked process could not record it
+            return claim.why
+        with self._lock:
+            if claim.state is State.HELD and not claim.completed:
+                claim.state = State.CUT
+                claim.told = claim.told or clock() + min(claim.left(), 0)
+                claim.why = Cancelled if claim.why is Cancelled else ClaimLost
+            return claim.why or ClaimLost
+
     def on_stop(self, claim: Claim, callback: Callable[[], object]) -> None:
         """Call back when the handler should end; at once, if it should already."""
         with self._lock:
-            if not claim.why:
+            if not claim.why and not claim.outage_stop:
                 claim.when_stopped.append(callback)
                 return
         callback()
 
     def wait_stopped(self, claim: Claim, seconds: float) -> None:
         """Wait until the handler should end, at most this long."""
+        if not claim.why and os.getpid() != self._pid:  # no stop reaches a forked process
+            time.sleep(seconds)
+            return
         with self._lock:
-            if claim.why:
+            if claim.why or claim.outage_stop:
                 return
             stopped = claim.stopped = claim.stopped or threading.Event()
         stopped.wait(seconds)
@@ -221,6 +265,12 @@ class Claims:
         for claim in held:
             self.stop(claim, ClaimLost, State.LOST)
 
+    def _due_in(self, claim: Claim) -> float:
+        """Return the seconds until the outage stop must be requested or, after that, enforced."""
+        if self._run_through_outages or claim.completed:
+            return math.inf
+        return claim.left() + (self._enforce_after if claim.outage_stop else 0)
+
     def watch(self) -> Iterable[Claim]:
         """Give claims whose handlers must stop, since no sign came from the cluster for three quarters of the lease."""
         looked = clock()
@@ -230,9 +280,9 @@ class Claims:
                 if self.over:
                     return
                 running = [claim for claim in self._held.values() if claim.state is State.HELD and claim.started]
-                late = [claim for claim in running if claim.left() <= 0]
+                late = [claim for claim in running if self._due_in(claim) <= 0]
                 if not late:
-                    nap = min([LOOK, *(claim.left() for claim in running)])
+                    nap = min([LOOK, *map(self._due_in, running)])
                     self.changed.wait(nap)
                 beat = self._shortest_beat
                 self._shortest_beat = min([self._heartbeat, *(claim.beat for claim in self._held.values())])
@@ -242,5 +292,7 @@ class Claims:
                 logger.warning(_STALL, looked - previous - nap)
                 looked = clock()
             for claim in late:
-                if self.stop(claim, ClaimLost, State.CUT):
+                if claim.outage_stop:
+                    self.observe(claim)
+                elif self._request_outage_stop(claim):
                     yield claim

@@ -169,7 +169,16 @@ class Output:
         """Tell why the run should end."""
         if within > 0:
             self._sender.session.claims.wait_stopped(self.claim, within)
+        return self._sender.session.claims.observe(self.claim)
+
+    def peek(self) -> type[Stopped] | None:
+        """Like ``why``, but ignore an outage stop that the handler has not observed."""
         return self.claim.why
+
+    @property
+    def partial(self) -> bool:
+        """Whether the handler has observed an outage stop."""
+        return self.claim.state is State.CUT
 
     def rest(self, most: int) -> dict[str, Any] | None:
         """Close the output and give what is not acknowledged, to go with the outcome. If that is more than most, wait."""

@@ -27,7 +27,7 @@ from .._resumption._pipe_checkpoints import serve
 from .._run import GiveBack, Stopped
 from . import _child, _child_logging, _interrupt, _programs
 from ._execute import Outcome
-from ._lease import Claim
+from ._lease import Claim, Claims, State
 
 PROCESS = "fairlane handler"  # the name of handler processes
 STARTUP = 600.0  # seconds in which a process must have entered the lifespan and imported the tasks
@@ -74,12 +74,23 @@ class _Child:
         self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
         self.cut_programs_short = False  # it exited normally, but programs of finished jobs were still running
         self.gone = threading.Event()
-        self._sending = threading.Lock()
+        self._sending = threading.RLock()
 
     def send(self, *message: Any) -> None:
         # Stops come from other threads than jobs. Whoever reads notices a process that is gone.
         with self._sending, contextlib.suppress(OSError):
             self.pipe.send(message)
+
+    def send_stop(self, claim: Claim) -> None:
+        """Forward the claim's current stop, if any. Repeating it is harmless."""
+        if claim.why or claim.outage_stop:
+            with self._sending:  # so that an older state cannot overtake a newer one
+                self.send("stop", claim.fence, claim.why, claim.outage_stop, claim.state is State.CUT)
+
+    def respond(self, word: str, claim: Claim, *response: Any) -> None:
+        """Respond to a request. An error can reveal a stop, so the process must know of that first."""
+        self.send_stop(claim)
+        self.send(word, claim.fence, *response)
 
     def quit(self) -> None:
         """Ask it to exit normally, so that the lifespan and atexit functions can clean up."""
@@ -301,7 +312,7 @@ class Pool:
             self._holders.discard(threading.get_ident())
             self._changed.notify()
 
-    def run(self, kind: str, claim: Claim, on_stop: Callable[[Callable[[], object]], None]) -> Outcome:
+    def run(self, kind: str, claim: Claim, claims: Claims) -> Outcome:
         """Run a job's handler in a process, which is killed if the handler does not stop in time."""
         with self._changed:
             child = self._idle.pop() if self._idle else None
@@ -311,9 +322,9 @@ class Pool:
             return b"", GiveBack(0, "its handler process exited before the job started")
         child.jobs += 1
         child.send("run", claim.fence, kind, claim.message)
-        on_stop(lambda: child.send("stop", claim.fence, claim.why.__name__ if claim.why else ""))
+        claims.on_stop(claim, lambda: child.send_stop(claim))
         try:
-            ended = self._listen(child, claim)
+            ended = self._listen(child, claim, claims)
         except Exception as broken:
             return b"", self._abort(child, claim, broken)
         if ended.error and ended.original:
@@ -323,15 +334,18 @@ class Pool:
         self._reuse(child, claim, ended)
         return ended.result, ended.error
 
-    def _listen(self, child: _Child, claim: Claim) -> _child.Ended:
+    def _listen(self, child: _Child, claim: Claim, claims: Claims) -> _child.Ended:
         assert claim.output
+        forwarded = None
         while True:
-            if child.pipe.poll(SIGNAL_GAP if claim.why else POLL):
+            if child.pipe.poll(SIGNAL_GAP if claim.why or claim.outage_stop else POLL):
                 word, *rest = child.pipe.recv()
                 if word == "end":
                     return _child.Ended(*rest)
                 if word == "progress":
                     claim.output.progress(*rest)
+                elif word == "observed":
+                    claims.observe(claim)
                 elif word == "warn":
                     self._warn(*rest)
                 elif word == "interval":
@@ -339,26 +353,31 @@ class Pool:
                 elif word == "cost":
                     claim.output.set_cost(*rest)
                 elif word == "checkpoints":
-                    serve(claim.output.checkpoints(), functools.partial(child.send, word, claim.fence), *rest)
+                    serve(claim.output.checkpoints(), functools.partial(child.respond, word, claim), *rest)
                 elif word == "prerequisites":
                     try:
-                        child.send(word, claim.fence, claim.output.prerequisites(*rest))
+                        child.respond(word, claim, claim.output.prerequisites(*rest))
                     except (FairlaneError, Stopped) as error:
-                        child.send(word, claim.fence, error)
+                        child.respond(word, claim, error)
                 else:
                     with contextlib.suppress(Stopped):
                         claim.output.write(rest[0], True)
             elif child.gone.is_set():
                 raise EOFError
+            if (stop := (claim.why, claim.outage_stop, claim.state)) != forwarded:  # on_stop reports only the first one
+                forwarded = stop
+                child.send_stop(claim)
             # After each message too: a handler that reports progress all the time must also end.
             if claim.why and clock() - claim.told > self._stop_within:
-                self._interrupt(child, claim, claim.why)
+                claims.observe(claim)
+                self._interrupt(child, claim)
 
-    def _interrupt(self, child: _Child, claim: Claim, why: type[Stopped]) -> None:
+    def _interrupt(self, child: _Child, claim: Claim) -> None:
         if not child.interrupted:
             child.interrupted, child.kill_at = True, clock() + _interrupt.CLEANUP
             child.has_job_programs()  # now, because the handler's cleanup may orphan them
-            child.send("interrupt", claim.fence, why.__name__)
+            child.send_stop(claim)
+            child.send("interrupt", claim.fence)
             logger.warning(
                 "job %d was still running %g s after it was told to stop; interrupting it and replacing its process",
                 claim.id,

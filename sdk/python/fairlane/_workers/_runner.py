@@ -102,7 +102,7 @@ class Runner:
             if message is not claim.message:
                 claim.replace(message)
             if self.pool:
-                result, error = self.pool.run(task.kind, claim, functools.partial(claims.on_stop, claim))
+                result, error = self.pool.run(task.kind, claim, claims)
             else:
                 assert claim.output
                 run = ClaimedRun(claim, claim.output)
@@ -112,6 +112,7 @@ class Runner:
                 claim.captured = run._captured
                 if os.getpid() != self._pid:
                     exit_forked(error and (error.__cause__ or error))
+            claim.completed = True
             return (result, error) if error is not None else (self._payloads.encode_result(result), None)
         except InvalidArgument as bad:
             return b"", Discard(bad)
@@ -123,9 +124,14 @@ class Runner:
             self.attempts.end(claim)
 
     def _wait_for(self, claim: Claim, claims: Claims, awaitable: Awaitable[Any]) -> Any:
+        def cancel(task: asyncio.Task[Any]) -> None:
+            if not task.done():
+                claims.observe(claim)
+                task.cancel()
+
         def started(task: asyncio.Task[Any]) -> None:
             claim.task, claim.thread = task, threading.get_ident()
-            claims.on_stop(claim, lambda: task.get_loop().call_soon_threadsafe(task.cancel))
+            claims.on_stop(claim, lambda: task.get_loop().call_soon_threadsafe(cancel, task))
 
         return (self._loop or self._handler_loop()).run(awaitable, started)
 

@@ -6,6 +6,7 @@ job or waits for one. None of them runs a handler but those of the slots, so hea
 
 from __future__ import annotations
 
+import math
 import threading
 import weakref
 from collections.abc import Callable
@@ -45,7 +46,8 @@ class Session:
         # A server that hangs must not cost the leases: then another node is asked.
         self.beat_limit = min(max(self.heartbeat * 0.75, 0.5), 5.0)
         self.book = Book(self.id)
-        self.claims = Claims(self.heartbeat)
+        enforce_after = worker._stop_within if worker._processes else math.inf
+        self.claims = Claims(self.heartbeat, run_through_outages=worker._run_through_outages, enforce_after=enforce_after)
         self.sender = Sender(self)
         self.scope = Scope(core.io, patient=True)  # all calls
         self.taking = Scope(core.io, patient=True)  # claims that wait

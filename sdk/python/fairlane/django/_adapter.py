@@ -148,7 +148,7 @@ def _stop_reason(run: Run) -> Stopped | None:
 
 def _succeed(result: TaskResult, value: Any, run: Run) -> bool:
     """Record a return value, and report whether the job has finished. After a cancellation or a timeout, the value is not stored."""
-    if isinstance(reason := _stop_reason(run), (Cancelled, ClaimLost)):
+    if run._sink.peek() and isinstance(reason := _stop_reason(run), (Cancelled, ClaimLost)):
         return _fail(result, reason, run)
     if run._resume and (instead := run._resume.overruling(run.job, None)):
         return _fail(result, instead, run)
