@@ -1,4 +1,9 @@
-const listening = new WeakMap<AbortSignal, Set<() => void>>();
+interface Listening {
+  callbacks: Set<() => void>;
+  listener: () => void;
+}
+
+const listening = new WeakMap<AbortSignal, Listening>();
 
 /**
  * onAbort calls f when the signal aborts, also if it has. The function that it gives takes f back.
@@ -9,23 +14,27 @@ export function onAbort(signal: AbortSignal, f: () => void): () => void {
     f();
     return () => {};
   }
-  let all = listening.get(signal);
-  if (!all) {
-    const own = new Set<() => void>();
-    listening.set(signal, (all = own));
-    signal.addEventListener(
-      "abort",
-      () => {
-        for (const one of [...own]) one();
-        own.clear();
-      },
-      { once: true },
-    );
-  }
-  const set = all,
+  const all = listening.get(signal) ?? listen(signal),
     one = () => f(); // the same function may listen twice
-  set.add(one);
-  return () => set.delete(one);
+  all.callbacks.add(one);
+  return () => {
+    if (!all.callbacks.delete(one) || all.callbacks.size > 0) return;
+    // A listener that is left on a handler's signal would count as observing a stop.
+    signal.removeEventListener("abort", all.listener);
+    listening.delete(signal);
+  };
+}
+
+function listen(signal: AbortSignal): Listening {
+  const callbacks = new Set<() => void>();
+  const listener = (): void => {
+    for (const one of [...callbacks]) one();
+    callbacks.clear();
+  };
+  signal.addEventListener("abort", listener, { once: true });
+  const all = { callbacks, listener };
+  listening.set(signal, all);
+  return all;
 }
 
 /** longest time that setTimeout takes; with more, it would end at once. */
