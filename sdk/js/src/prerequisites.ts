@@ -41,6 +41,11 @@ export function resultsQuery(o: ResultsOptions): ResultsQuery {
   return { bytes: o.task?.result === "bytes", allowMissing: flag(o.allowMissing, "allowMissing") };
 }
 
+/** Reader is the part of a client that readResults uses. */
+export interface Reader extends Pick<Client, "read"> {
+  payloads: Payloads;
+}
+
 interface Page {
   jobs?: Json[];
   nextAfterId?: string;
@@ -49,7 +54,7 @@ interface Page {
 
 /** readResults reads one page at a time, and decodes one result at a time, because a stored one can be large. */
 export async function* readResults(
-  client: Client,
+  client: Reader,
   id: string,
   { bytes, allowMissing }: ResultsQuery,
   signal: AbortSignal | undefined,

@@ -164,6 +164,7 @@ async function work(client: Client, o: Options, main: boolean): Promise<unknown>
     exitWhenIdleMs,
     observe,
     warm,
+    runThroughOutages: o["runThroughOutages"] === true,
     singleCalls,
   });
   if (processes) worker.handleIn(new URL("./steps.js", import.meta.url), kinds);

@@ -62,6 +62,9 @@ export async function steps(args: { do: Step[] }, run: DurableRun): Promise<unkn
       if (word === "return") return rest[0];
       else if (word === "return_text") return "x".repeat(ms);
       else if (word === "hold") await Promise.race([hold(run.id).wait, pause(run.signal, 2 ** 31 - 1)]);
+      else if (word === "busy") await hold(run.id).wait;
+      else if (word === "notice_stop")
+        await perform([["hold"]]).catch((error: unknown) => event("stopped", reasonOf(error)));
       else if (word === "sleep") await pause(run.signal, ms);
       else if (word === "until_stopped") await pause(run.signal, 2 ** 31 - 1);
       else if (word === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);

@@ -201,6 +201,7 @@ async function claimsOf(
     send,
     lost: (_, why) => lost.push(why),
     stop: () => {},
+    outage: () => lost.push("outage"),
     release: () => {},
     draining: () => {},
     end: () => {},
@@ -242,12 +243,12 @@ test("heartbeats go on after some that failed", { timeout: 20_000 }, async (t) =
   });
 });
 
-test("a handler is stopped at three quarters of its lease", async (t) => {
+test("a handler is stopped at three quarters of its lease, and keeps its claim", async (t) => {
   const { claim, lost } = await claimsOf(t, 20_000, () => new Promise(() => {}));
   assert.equal(left(claim, claim.granted + 45_000), 0);
   claim.granted -= 45_000;
   while (!lost.length) await setTimeout(10);
-  assert.deepEqual([claim.state, claim.stopped], ["cut", "LOST_CLAIM"]);
+  assert.deepEqual([lost, claim.state, claim.stopped], [["outage"], "held", undefined]);
 });
 
 test("a clock that jumps costs no lease: the cluster is asked at once", async (t) => {

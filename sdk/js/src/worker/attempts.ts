@@ -3,7 +3,7 @@ import type { Client } from "../client.js";
 import { Live } from "../live.js";
 import { strayMessage, type Log, type Warn } from "../log.js";
 import type { Middleware } from "../middleware.js";
-import { readResults } from "../prerequisites.js";
+import { readResults, type Reader } from "../prerequisites.js";
 import { sleep } from "../time.js";
 import { within } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
@@ -60,11 +60,11 @@ export class Attempts {
 
   /** prepare returns the function that begins the attempt, which can already be told to stop. */
   private prepare({ fence, job, lane, timed, leaseMs }: Assigned, session: string): () => void {
-    const { send, log, client } = this.o;
+    const { send, log } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data, intervalMs) => send({ t: "write", fence, data, intervalMs }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
-      results: (query) => readResults(client, running.run.id, query, running.signal()),
+      results: (query) => readResults(this.reader, running.run.id, query, running.halted()),
       backend: () => this.backend(session, fence, leaseMs),
       busy: (busyMs) =>
         void reportBusy(this.backend(session, fence, leaseMs), { job: running.run.id, fence, busyMs }, log),
@@ -72,6 +72,16 @@ export class Attempts {
     });
     this.running.set(fence, running);
     return () => void within(running, () => this.attempt(running, timed));
+  }
+
+  /** reader reads without the client's timeout, which would fail an attempt during an outage. */
+  private get reader(): Reader {
+    const { link, payloads } = this.o.client;
+    return {
+      payloads,
+      read: (method, request, o) =>
+        link.call(method, () => request, { signal: o?.signal, harmless: true, failed: () => {} }),
+    };
   }
 
   private backend(session: string, fence: string, leaseMs: number): Backend {
@@ -114,6 +124,8 @@ export class Attempts {
         error ?? outcome.error,
       );
     }
+    // The next attempt needs the steps that this one has completed, however long the cluster is unreachable.
+    if (running.state && !("result" in outcome)) await running.state.flush();
     if (running.cost !== undefined) outcome.cost = running.cost;
     if (running.state) outcome.sequence = running.state.saves.sequence;
     running.end();
@@ -130,6 +142,11 @@ export class Attempts {
   stop(fence: string, reason: Stop): void {
     const running = this.running.get(fence);
     if (running) within(running, () => running.stop(reason));
+  }
+
+  stopForOutage(fence: string): void {
+    const running = this.running.get(fence);
+    if (running) within(running, () => running.stopForOutage());
   }
 
   private report(): void {

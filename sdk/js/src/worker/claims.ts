@@ -17,15 +17,16 @@ export interface Claim {
   readonly beatMs: number;
   /**
    * state says who may still use it. held: the handler runs, or will. finishing: the handler has
-   * ended, the outcome is on its way. cut: the local timer ran out; it is released if it still
-   * stands. lost: the cluster said that it is over.
+   * ended, the outcome is on its way. lost: the cluster said that it is over.
    */
-  state: "held" | "finishing" | "cut" | "lost";
+  state: "held" | "finishing" | "lost";
+  /** hadOutage: the local timer has stopped the handler. The claim is still renewed, and can still succeed. */
+  hadOutage?: boolean;
   /** granted is the moment from which the lease is counted. */
   granted: number;
   /** started: the local timer counts. */
   started: boolean;
-  /** stopped: the handler was told to stop. */
+  /** stopped: the handler was told to stop, other than by the local timer. */
   stopped: Stop | undefined;
   /** done is given the outcome of the handler. */
   done: ((outcome: Outcome) => void) | undefined;
@@ -110,6 +111,8 @@ export class Claims {
     private readonly o: {
       send: (fences: string[], limitMs: number) => Promise<HeartbeatAnswer>;
       stop: (claim: Claim, reason: Stop) => void;
+      /** outage stops a handler whose lease may soon expire. Without it, handlers run through outages. */
+      outage?: (claim: Claim) => void;
       lost: (claim: Claim, why: string, reason: Stop) => void;
       release: (fences: string[]) => void;
       draining: (draining: boolean) => void;
@@ -158,9 +161,9 @@ export class Claims {
     const claim = this.held.get(fence);
     if (!claim) return;
     if (status === "CLAIM_STATUS_LOST" && timedOut(claim))
-      return this.lose(claim, "lost", "the attempt exceeded maxRunMs", "TIMED_OUT");
+      return this.lose(claim, "the attempt exceeded maxRunMs", "TIMED_OUT");
     if (status === "CLAIM_STATUS_LOST")
-      return this.lose(claim, "lost", "the cluster reported that the claim is no longer valid");
+      return this.lose(claim, "the cluster reported that the claim is no longer valid");
     if (status !== "CLAIM_STATUS_OK" && status !== "CLAIM_STATUS_CANCELLED") return;
     claim.granted = Math.max(claim.granted, sent);
     if (status === "CLAIM_STATUS_CANCELLED") this.stop(claim, "CANCELLED");
@@ -172,15 +175,15 @@ export class Claims {
     this.o.stop(claim, reason);
   }
 
-  lose(claim: Claim, state: "cut" | "lost", why: string, reason: Stop = "LOST_CLAIM"): void {
+  lose(claim: Claim, why: string, reason: Stop = "LOST_CLAIM"): void {
     if (claim.state !== "held") return;
-    claim.state = state;
+    claim.state = "lost";
     this.o.lost(claim, why, reason);
     this.stop(claim, reason);
   }
 
   loseAll(why: string): void {
-    for (const claim of this.held.values()) this.lose(claim, "lost", why);
+    for (const claim of this.held.values()) this.lose(claim, why);
     this.tellBeaten();
   }
 
@@ -202,7 +205,10 @@ export class Claims {
         if (jumped) claim.granted = Math.min(claim.granted, now - claim.leaseMs * 0.75 + 5000);
         const rest = left(claim, now);
         if (rest > 0) next = Math.min(next, rest);
-        else this.lose(claim, "cut", "no heartbeat response for three quarters of the lease");
+        else if (this.o.outage && !claim.hadOutage && !claim.stopped) {
+          claim.hadOutage = true;
+          this.o.outage(claim);
+        }
       }
       if (jumped) this.news();
       await this.look.wait(next);

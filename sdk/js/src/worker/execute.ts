@@ -49,6 +49,7 @@ export async function execute(
     { task } = handling;
   running.warnings = warn;
   let result: Uint8Array = empty;
+  let isComplete = false;
   const attempt = async (): Promise<void> => {
     if (payloads && running.job["data"]) running.job = await payloads.openJob(running.job);
     const checked = task?.args && (await checkArgs(task, running.args()).catch(discard));
@@ -61,6 +62,8 @@ export async function execute(
       if (running.resumes) await running.settle({ error });
       throw error;
     }
+    // Middleware is the application's code too, so with it the work is complete only when it returns.
+    isComplete = !layers.length && !running.observedOutage;
     if (running.resumes) await running.settle();
     const bytes = "handler" in handling ? encoded(returned, task?.result, running) : (returned as Uint8Array);
     running.checkOutput();
@@ -74,6 +77,7 @@ export async function execute(
   let executed: Executed;
   try {
     await (layers.length ? around(layers, attempt) : attempt());
+    if (!isComplete) running.checkUnobserved();
     executed = { outcome: { result } };
   } catch (error) {
     // Middleware can fail in a step of its own, before the handler.
@@ -83,6 +87,7 @@ export async function execute(
   // Middleware can catch or replace the error of a suspension or a release too.
   if (running.state?.suspension) executed = { outcome: { suspend: running.state.suspension } };
   else if (running.state?.isReleased) executed = { outcome: outcomeOf(running.stopped) };
+  if (!("result" in executed.outcome)) running.observeOutage();
   running.isDecided = true;
   if (running.incomplete && !running.runsAgain(executed.outcome))
     for (const cancel of running.incomplete.values()) await cancel();

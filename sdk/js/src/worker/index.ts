@@ -69,6 +69,13 @@ export interface WorkerOptions {
    * its leases expire. Defaults to 600,000.
    */
   maxBlockedMs?: number;
+  /**
+   * Keeps handlers running while no node is reachable. By default, `run.signal` aborts after three
+   * quarters of a lease without a heartbeat response. With this option, a network partition can let
+   * the job run on another worker while its handler still runs here, outside concurrency caps and
+   * named limits. The cluster then rejects this handler's result and steps.
+   */
+  runThroughOutages?: boolean;
   /** Uses unary RPCs instead of a stream, for proxies that handle streams poorly. */
   singleCalls?: boolean;
   /** Called with each worker event. It must return quickly. */
@@ -89,6 +96,7 @@ const optionNames = [
   "stopMs",
   "exitWhenIdleMs",
   "maxBlockedMs",
+  "runThroughOutages",
   "singleCalls",
   "observe",
   "middleware",
@@ -146,6 +154,12 @@ export class Worker {
       const want = "expected 0 or more milliseconds; omit it to keep an idle worker running";
       throw invalid("exitWhenIdleMs", String(exitWhenIdleMs), want);
     }
+    if (typeof (options.runThroughOutages ?? false) !== "boolean")
+      throw invalid(
+        "runThroughOutages",
+        `of type ${typeof options.runThroughOutages}`,
+        "expected true or false",
+      );
     this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
@@ -264,6 +278,7 @@ export class Worker {
       stopMs: this.stopMs,
       exitWhenIdleMs: options.exitWhenIdleMs,
       maxBlockedMs: options.maxBlockedMs ?? 600_000,
+      runThroughOutages: options.runThroughOutages ?? false,
       singleCalls: options.singleCalls ?? false,
       observed: options.observe !== undefined,
       turns,
@@ -334,6 +349,8 @@ export class Worker {
         return attempts.start(m.all, m.session);
       case "stop":
         return attempts.stop(m.fence, m.reason);
+      case "outage":
+        return attempts.stopForOutage(m.fence);
       case "taken":
         return attempts.running.get(m.fence)?.has(m.bytes);
       case "rejected":

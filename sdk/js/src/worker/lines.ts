@@ -44,6 +44,16 @@ export function timeoutLine(claim: Claim): ToMain {
   };
 }
 
+export function outageLine(claim: Claim): ToMain {
+  const { id, kind } = describe(claim);
+  return {
+    t: "log",
+    level: "warn",
+    message: `telling the handler of ${kind} ${id} to stop: no heartbeat response for three quarters of the lease (see runThroughOutages)`,
+    details: { job: id },
+  };
+}
+
 /** rejectionLine is about the failure that was reported in place of a rejected outcome. */
 export function rejectionLine(claim: Claim, { error, discard }: Failure): ToMain {
   const { id, kind, number, maxAttempts } = describe(claim);

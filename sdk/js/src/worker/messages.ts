@@ -30,6 +30,7 @@ export interface Config {
   stopMs: number;
   exitWhenIdleMs: number | undefined;
   maxBlockedMs: number;
+  runThroughOutages: boolean;
   singleCalls: boolean;
   /** observed: events are wanted. Each costs as much as handing over a job. */
   observed: boolean;
@@ -86,6 +87,8 @@ export type ToThread =
 export type ToMain =
   | { t: "run"; session: string; all: Assigned[] }
   | { t: "stop"; fence: string; reason: Stop }
+  /** outage: the handler should stop because the lease may soon expire, but the claim is not lost. */
+  | { t: "outage"; fence: string }
   /** taken: the cluster has at least this many bytes of the output. */
   | { t: "taken"; fence: string; bytes: number }
   /** rejected: the rest of the output cannot be stored. */
@@ -128,6 +131,7 @@ export interface Busy {
 export type ToJob =
   | Reply
   | { t: "stop"; reason: Stop }
+  | { t: "outage" }
   | { t: "has"; bytes: number }
   | { t: "failed"; error: Thrown }
   | { t: "result"; pass: number; next: IteratorResult<Prerequisite, void> }
@@ -136,6 +140,8 @@ export type ToJob =
 export type FromJob =
   | Call
   | { t: "started" }
+  /** observed: the handler may have noticed the stop for an outage, so no later save or result counts. */
+  | { t: "observed" }
   | { t: "write"; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fraction: number; message: string }
   | { t: "cost"; cost: number }

@@ -63,6 +63,9 @@ class Attempt {
         return this.remote.operations;
       },
       busy: (busyMs) => tell({ t: "busy", job: this.running.run.id, fence, busyMs }),
+      observed: () => {
+        if (active === this) this.send({ t: "observed" }); // otherwise the outcome is already decided
+      },
       watch: (signal) => this.watch(signal),
     });
     port.on("message", (m: ToJob) => this.take(m));
@@ -71,6 +74,7 @@ class Attempt {
   private take(m: ToJob): void {
     const { running } = this;
     if (m.t === "stop") within(running, () => running.stop(m.reason));
+    else if (m.t === "outage") within(running, () => running.stopForOutage());
     else if (m.t === "has") running.has((this.taken += m.bytes));
     else if (m.t === "result") this.reading.get(m.pass)?.(m);
     else if (m.t === "resume") this.remote?.take(m);

@@ -57,7 +57,8 @@ export class Rooms {
     const { json: _json, data: _data, ...withoutArgs } = running.job;
     const request = task?.args && !lost ? { job: withoutArgs, checked: { args } } : { job: running.job };
     for (;;) {
-      running.run.signal.throwIfAborted(); // also keeps a thread from starting after the worker has stopped
+      running.observeOutage(); // no work has begun, so there is none to keep
+      running.halted().throwIfAborted(); // also keeps a thread from starting after the worker has stopped
       const used = this.idle.pop(),
         room = used ?? this.open();
       try {
@@ -174,9 +175,10 @@ class Room {
     };
     let timer: NodeJS.Timeout | undefined;
     this.started = false;
-    const leave = onAbort(run.signal, () => {
-      send({ t: "stop", reason: running.stoppedBy! });
+    const stop = (m: ToJob): void => {
+      send(m);
       const terminate = (): void => {
+        running.observeOutage(); // the handler can see its child processes exit
         this.why = new Error("the handler did not stop when asked to, so its thread was terminated");
         this.retired = true;
         const message = `fairlane: ${run.kind} ${run.id} was still running ${this.stopMs} ms after it was told to stop, so its thread is terminated`;
@@ -184,8 +186,12 @@ class Room {
         this.killChildren(running.fence); // a thread that waits in native code exits only later
         void this.thread.terminate();
       };
-      timer = setTimeout(terminate, Math.min(this.stopMs, longest));
-    });
+      timer ??= setTimeout(terminate, Math.min(this.stopMs, longest));
+    };
+    const leave = onAbort(running.halted(), () =>
+      stop({ t: "stop", reason: running.stoppedBy ?? "LOST_CLAIM" }),
+    );
+    running.onOutage = () => stop({ t: "outage" });
     try {
       if (this.retired) throw this.why ?? new Error("the handler thread is exiting");
       return await new Promise<Uint8Array>((resolve, reject) => {
@@ -196,6 +202,7 @@ class Room {
           if (m.t === "started") this.started = true;
           else if (m.t === "returned") ended(() => resolve(m.result));
           else if (m.t === "threw") ended(() => reject(unpack(m.error)));
+          else if (m.t === "observed") running.observeOutage();
           else if (m.t === "lingers") lingers = true;
           else if (m.t === "quiet") settle();
           else if (m.t === "stuck") this.why = unpack(m.error);
@@ -233,7 +240,7 @@ class Room {
         }
       });
     } finally {
-      this.gone = undefined;
+      this.gone = running.onOutage = undefined;
       clearTimeout(timer);
       leave();
       port.close();

@@ -8,6 +8,7 @@ import { argsOf, flowOf, needsOf, prerequisitesOf, time, type Prerequisites } fr
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
 import type { Outcome, Stop } from "./messages.js";
+import { abortAndWatch } from "./observers.js";
 import type { Backend } from "./resume/claim.js";
 import { attemptOver, Suspended } from "./resume/errors.js";
 import { Methods, type NewChild } from "./resume/methods.js";
@@ -67,6 +68,9 @@ export interface Run {
    * is a FairlaneError: LOST_CLAIM (the job may run elsewhere, and this result will not be stored),
    * CANCELLED, or DRAINING (the shutdown grace period has expired). After a timeout, it is a TimedOut,
    * whose reason is also LOST_CLAIM.
+   *
+   * Unless the worker has `runThroughOutages`, it also aborts with LOST_CLAIM when no node has responded
+   * for three quarters of the lease. A handler that never observes that abort can still succeed.
    */
   readonly signal: AbortSignal;
   /**
@@ -92,7 +96,7 @@ export interface Run {
   /**
    * Yields the jobs that this job waited for, by ascending origin, with their states, results and errors. It reads
    * them page by page, and needs only the worker role. If some were deleted, it throws RESULTS_MISSING unless
-   * you pass `allowMissing`. It throws the reason of `signal` once that has aborted.
+   * you pass `allowMissing`. It throws the reason of `signal` once the handler is stopped.
    */
   results<R = unknown>(options?: ResultsOptions<R>): AsyncGenerator<Prerequisite<R>, void, void>;
   /** Reports whether the job runs again if the handler throws this error. */
@@ -113,6 +117,11 @@ const reasons: Record<Exclude<Stop, "TIMED_OUT">, string> = {
   CANCELLED: "the job was cancelled",
   DRAINING: "the worker's shutdown grace period has expired, or the job is released between two steps",
 };
+
+function errorOf(reason: Stop): FairlaneError {
+  if (reason === "TIMED_OUT") return new TimedOut();
+  return new FairlaneError(reason, reasons[reason], { code: reason === "LOST_CLAIM" ? "FL1201" : undefined });
+}
 
 const noPrerequisites = Object.freeze(prerequisitesOf({}));
 
@@ -136,6 +145,8 @@ export interface RunPort {
   busy?(busyMs: number): void;
   /** watch is given the signal when it is created. */
   watch?(signal: AbortSignal): void;
+  /** observed is called when the handler may have noticed the stop for an outage. */
+  observed?(): void;
   /** stray reports an error of the attempt that nobody awaits. */
   stray?(error: unknown): void;
 }
@@ -156,9 +167,16 @@ export class Running implements Attempt {
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
   stoppedBy: Stop | undefined;
-  /** stopped is the reason of the signal. */
+  /** stopped is what the run's methods throw. A stop for an outage sets it only once it is observed. */
   stopped: FairlaneError | undefined;
+  /** isLost: work that completes from now on cannot be saved. */
   isLost = false;
+  /** outage is the reason of the signal if the worker stopped the handler because no node responded. */
+  outage: FairlaneError | undefined;
+  /** observedOutage: the handler may have noticed that stop, so whatever it completes now may be partial. */
+  observedOutage = false;
+  /** onOutage forwards that stop to a handler thread. */
+  onOutage: (() => void) | undefined;
   /** state is set on the main thread once the handler has used a checkpoint. */
   state: ResumeState | undefined;
   /** cost is the last value of setCost. */
@@ -169,6 +187,7 @@ export class Running implements Attempt {
   incomplete: Attempt["incomplete"];
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
+  private halting: AbortController | undefined;
   private methods: Methods | undefined;
   private ownTranscript: Transcript | undefined;
   /** rejected is why the rest of the output cannot be stored. */
@@ -447,29 +466,62 @@ export class Running implements Attempt {
     this.warnings(`${this.run.kind} ${cause}`, message, { job: this.run.id });
   }
 
+  /** signal is the handler's. The SDK uses `halted`, because any use of this one can count as observing a stop. */
   signal(): AbortSignal {
     if (!this.stopping) {
       this.stopping = new AbortController();
-      if (this.stopped) this.stopping.abort(this.stopped);
+      if (this.outage) abortAndWatch(this.stopping, this.stopped ?? this.outage, () => this.observeOutage());
+      else if (this.stopped) this.stopping.abort(this.stopped);
       else this.port.watch?.(this.stopping.signal);
     }
     return this.stopping.signal;
   }
 
+  /** halted aborts when `stopped` is set, or the attempt ends. */
+  halted(): AbortSignal {
+    this.halting ??= new AbortController();
+    if (this.stopped) this.halting.abort(this.stopped);
+    return this.halting.signal;
+  }
+
   stop(reason: Stop): void {
+    const isLost = reason === "LOST_CLAIM" || reason === "TIMED_OUT";
+    // After an outage, the cluster's reason decides whether the job runs again.
+    if (this.outage && this.stoppedBy === "LOST_CLAIM" && reason !== "DRAINING") this.stoppedBy = reason;
+    this.halt(reason, isLost);
+    if (isLost) this.state?.calls.end(this.stopped);
+  }
+
+  /** stopForOutage only aborts the signal. Until the handler observes that, the attempt continues as usual. */
+  stopForOutage(): void {
+    if (this.stoppedAt !== undefined) return;
+    this.stoppedAt = performance.now();
+    this.outage = errorOf("LOST_CLAIM");
+    this.onOutage?.();
+    if (this.stopping) abortAndWatch(this.stopping, this.outage, () => this.observeOutage());
+  }
+
+  /** observeOutage makes a stop for an outage, if any, act like a lost claim, except that earlier saves continue. */
+  observeOutage(): void {
+    if (!this.outage || this.observedOutage) return;
+    this.observedOutage = true;
+    this.port.observed?.();
+    this.halt("LOST_CLAIM", true);
+    this.state?.calls.endExceptSaves(this.stopped);
+  }
+
+  /** checkUnobserved throws if a result, step or cursor that is completed now may be partial. */
+  checkUnobserved(): void {
+    if (this.observedOutage) throw this.stopped!;
+  }
+
+  private halt(reason: Stop, isLost: boolean): void {
     this.stoppedAt ??= performance.now();
     this.stoppedBy ??= reason;
-    this.stopped ??=
-      reason === "TIMED_OUT"
-        ? new TimedOut()
-        : new FairlaneError(reason, reasons[reason], {
-            code: reason === "LOST_CLAIM" ? "FL1201" : undefined,
-          });
-    this.stopping?.abort(this.stopped);
-    if (reason === "LOST_CLAIM" || reason === "TIMED_OUT") {
-      this.isLost = true;
-      this.state?.calls.end(this.stopped);
-    }
+    this.stopped ??= reason === "LOST_CLAIM" && this.outage ? this.outage : errorOf(reason);
+    this.isLost ||= isLost;
+    if (!this.outage) this.stopping?.abort(this.stopped); // a second abort would count as a read
+    this.halting?.abort(this.stopped);
     this.methods?.replay.stop();
     this.wake();
   }
@@ -483,6 +535,7 @@ export class Running implements Attempt {
   end(): void {
     this.over = true;
     this.state?.calls.end(attemptOver());
+    this.halting?.abort(attemptOver());
     this.wake();
   }
 

@@ -13,7 +13,7 @@ import type { Json } from "../wire.js";
 import { Calls } from "./calls.js";
 import { Claims, timedOut, type Claim, type HeartbeatAnswer } from "./claims.js";
 import { IdleWatch } from "./idle.js";
-import { rejectionLine, timeoutLine } from "./lines.js";
+import { outageLine, rejectionLine, timeoutLine } from "./lines.js";
 import type { Assigned, ClaimedJob, Config, Outcome, Status, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
@@ -116,6 +116,7 @@ export class WorkerSession {
         this.sendAssigned();
         this.tell({ t: "stop", fence: claim.fence, reason });
       },
+      outage: config.runThroughOutages ? undefined : (claim) => this.stopForOutage(claim),
       lost: (claim, why, reason) => {
         if (reason === "TIMED_OUT") this.tell(timeoutLine(claim));
         this.event("lost", claim, why);
@@ -182,6 +183,12 @@ export class WorkerSession {
     const claim = this.claims.held.get(fence);
     if (claim && status === "DRAINING") this.claims.stop(claim, status);
     else this.claims.status(fence, "CLAIM_STATUS_" + status, -Infinity);
+  }
+
+  private stopForOutage(claim: Claim): void {
+    this.sendAssigned();
+    this.tell({ t: "outage", fence: claim.fence });
+    this.tell(outageLine(claim));
   }
 
   private end(why: unknown): void {
@@ -391,7 +398,11 @@ export class WorkerSession {
     // A release cannot report the cost, and a cancelled job ignores the outcome.
     if ("giveBackMs" in outcome && outcome.cost !== undefined && claim.stopped === "CANCELLED")
       outcome = { snoozeMs: 0, cost: outcome.cost };
-    const stopped = claim.stopped === "DRAINING" && "error" in outcome;
+    // The main thread has already replaced a result that may be partial.
+    const stopped =
+      claim.hadOutage && claim.stopped !== "CANCELLED"
+        ? !("result" in outcome)
+        : claim.stopped === "DRAINING" && "error" in outcome;
     if (claim.state !== "held" || stopped || "giveBackMs" in outcome) {
       await this.saveCost(claim, outcome);
       await this.giveBack(claim);

@@ -163,12 +163,28 @@ const r825fa3e3: Difference[] = [
   },
 ];
 
+const keptClaims: Difference[] = [
+  {
+    file: "unit.test.ts",
+    why: "the test builds an internal class, which no longer reports a stop for an outage as a lost claim",
+    was: "    lost: (_, why) => lost.push(why),\n",
+    now: '    lost: (_, why) => lost.push(why),\n    outage: () => lost.push("outage"),\n',
+  },
+  {
+    file: "unit.test.ts",
+    why: "a handler that is stopped for an outage keeps its claim",
+    was: '["cut", "LOST_CLAIM"]',
+    now: '["held", undefined]',
+  },
+];
+
 export const differences: Record<string, Difference[]> = {
   fc34218,
   "246fb86": [
     ...r246fb86,
     ...retriesInPlace,
+    ...keptClaims,
     ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts"),
   ],
-  "825fa3e3": r825fa3e3,
+  "825fa3e3": [...r825fa3e3, ...keptClaims],
 };

@@ -47,6 +47,7 @@ export class ClaimCalls {
   /** claim has the fields that identify the claim in a write. */
   readonly claim: { session: string; fence: string };
   private readonly ending = new AbortController();
+  private readonly saving = new AbortController();
 
   constructor(
     private readonly running: Running,
@@ -61,16 +62,26 @@ export class ClaimCalls {
     return this.ending.signal;
   }
 
+  /** saveSignal is for saves of completed work. Unlike `signal`, it outlasts a stop for an outage. */
+  get saveSignal(): AbortSignal {
+    return this.saving.signal;
+  }
+
   end(reason: unknown): void {
+    this.endExceptSaves(reason);
+    this.saving.abort(reason);
+  }
+
+  endExceptSaves(reason: unknown): void {
     this.ending.abort(reason);
   }
 
-  async call(method: string, request: Json): Promise<Json> {
-    this.signal.throwIfAborted();
+  async call(method: string, request: Json, signal = this.signal): Promise<Json> {
+    signal.throwIfAborted();
     try {
-      return await this.backend.call(method, request, this.signal);
+      return await this.backend.call(method, request, signal);
     } catch (error) {
-      if (this.signal.aborted) throw error;
+      if (signal.aborted) throw error;
       if (reasonOf(error) === "JOB_CANCELLED") await this.stop("CANCELLED");
       else if (reasonOf(error) === "LOST_CLAIM" || isSessionEnd(error)) await this.stop("LOST");
       else explainOldNode(error);
@@ -82,7 +93,7 @@ export class ClaimCalls {
   async stop(status: Status): Promise<void> {
     this.backend.stop(status);
     await new Promise<void>((resolve) => {
-      onAbort(this.running.signal(), resolve);
+      onAbort(this.running.halted(), resolve);
       onAbort(this.signal, resolve);
     });
   }

@@ -133,27 +133,34 @@ export class Saves {
       sealed = await this.seal(`${type} ${name}`, value);
     checkValueSize(`${type} ${JSON.stringify(name)}`, sealed.length);
     const checkpoints = [{ ...checkpoint, type: wireType(type), value: toBase64(sealed) }];
+    // The outage can be the cause of an error, which the next attempt should not replay.
+    const signal = type === "error" ? this.calls.signal : this.calls.saveSignal;
     try {
-      return await this.sendPatiently({ checkpoints, waits }, sequence);
+      return await this.sendPatiently({ checkpoints, waits }, sequence, signal);
     } catch (error) {
       throw error === this.running.stopped ? error : notSaved(type, name, error);
     }
   }
 
   /** sendPatiently resends a request while a quota rejects it. */
-  async sendPatiently(fields: object, sequence = ++this.sequence): Promise<SaveResponse> {
-    const until = performance.now() + quotaMs;
+  async sendPatiently(
+    fields: object,
+    sequence = ++this.sequence,
+    signal = this.calls.signal,
+  ): Promise<SaveResponse> {
+    let until: number | undefined;
     for (let pause = 100; ; pause = Math.min(2 * pause, 5000)) {
       try {
-        return await this.send(fields, sequence);
+        return await this.send(fields, sequence, signal);
       } catch (error) {
+        until ??= performance.now() + quotaMs;
         if (!isQuota(error) || performance.now() >= until) throw error;
-        await sleep(jitter(pause), this.calls.signal);
+        await sleep(jitter(pause), signal);
       }
     }
   }
 
-  async send(fields: object, sequence = ++this.sequence): Promise<SaveResponse> {
+  async send(fields: object, sequence = ++this.sequence, signal = this.calls.signal): Promise<SaveResponse> {
     const { running, calls } = this,
       sent = performance.now(),
       request = {
@@ -163,7 +170,7 @@ export class Saves {
         cost: running.cost,
         replay: this.replays || undefined,
       };
-    const response = await calls.call("ResumeService/SaveCheckpoints", request),
+    const response = await calls.call("ResumeService/SaveCheckpoints", request, signal),
       { orders, waits = [], warning } = response as { orders?: string[]; waits?: Json[]; warning?: string },
       renewed = response["renewed"] === true;
     this.confirmedAt = Math.max(this.confirmedAt, sent);

@@ -1,6 +1,7 @@
 import { readCheckpoints, typeOf, wireType, type Stored } from "../../checkpoints.js";
 import { FairlaneError } from "../../errors.js";
 import type { Prerequisite } from "../../prerequisites.js";
+import { orAbort } from "../../time.js";
 import { fromBase64 } from "../../wire.js";
 import type { Running } from "../run.js";
 import { ChildJobs, type ChildHandle, type ChildMessage } from "./children.js";
@@ -63,6 +64,8 @@ export class ResumeState {
   };
   /** cursors has this attempt's committed saves. */
   private readonly cursors = new Map<string, { sequence: number; value: Uint8Array }>();
+  /** unsaved has the saves that are in progress. */
+  private readonly unsaved = new Set<Promise<unknown>>();
   private loading: Promise<void> | undefined;
   private hasErrors = false;
   private closed = false;
@@ -102,7 +105,29 @@ export class ResumeState {
   }
 
   /** saveOutcome also polls these waits. `output` is undefined if it was too large to keep. */
-  async saveOutcome(
+  saveOutcome(outcome: NewOutcome, output: Uint8Array | undefined, waits: NewWait[]): Promise<SaveResponse> {
+    return this.offer(() => this.storeOutcome(outcome, output, waits));
+  }
+
+  /** offer begins a save synchronously, unless its value may be partial. */
+  private async offer(save: () => Promise<SaveResponse>): Promise<SaveResponse> {
+    this.running.checkUnobserved();
+    const saving = save();
+    this.unsaved.add(saving);
+    try {
+      return await saving;
+    } finally {
+      this.unsaved.delete(saving);
+    }
+  }
+
+  /** flush waits until the cluster has responded to the saves in progress, or the claim is lost. */
+  async flush(): Promise<void> {
+    if (this.unsaved.size)
+      await orAbort(Promise.allSettled(this.unsaved), this.calls.saveSignal).catch(() => {});
+  }
+
+  private async storeOutcome(
     outcome: NewOutcome,
     output: Uint8Array | undefined,
     waits: NewWait[],
@@ -132,7 +157,7 @@ export class ResumeState {
   }
 
   async save(name: string, value: Uint8Array): Promise<void> {
-    const saving = this.saves.store({ type: "cursor", name, value }),
+    const saving = this.offer(() => this.saves.store({ type: "cursor", name, value })),
       { sequence } = this.saves;
     await saving;
     if (sequence > (this.cursors.get(name)?.sequence ?? 0)) this.cursors.set(name, { sequence, value });

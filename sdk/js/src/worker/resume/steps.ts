@@ -137,6 +137,8 @@ export class Steps {
     const fields = { ...place, durationMs: Math.round(performance.now() - began) };
     if ("error" in ended) {
       const { error } = ended;
+      // An error after a stop for an outage releases the job instead of being saved.
+      if (replay.isActive) replay.running.observeOutage();
       if (!replay.isActive) for (const outer of lineage(step.parent)) outer.interrupted ??= error;
       if (!replay.isActive || this.rejections.has(error)) throw new OwnError(error);
       const saving = this.save(step, {
