@@ -75,6 +75,7 @@ type wantedChild struct {
 
 // enqueue sets the IDs of the children up to the first that fails.
 func (r *resumption) enqueue(ctx context.Context, children []wantedChild) error {
+	ctx = unobserved(ctx)
 	if err := cmp.Or(r.begin(ctx), context.Cause(ctx)); err != nil {
 		return err
 	}

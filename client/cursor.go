@@ -15,12 +15,16 @@ type cursor struct {
 
 // Save stores a cursor, which [Load] returns in this and later attempts. It overwrites the previous
 // value, and returns once the cluster has stored the new one. It still works when ctx is done, so a
-// handler that is told to stop can record how far it got. See docs/features/resumable-jobs.md#cursors.
+// handler that is told to stop can record how far it got. If an outage has interrupted the handler,
+// it returns [ErrClaimLost] instead. See docs/features/resumable-jobs.md#cursors.
 func Save(ctx context.Context, job RunningJob, name string, value any) error {
 	if err := checkName("cursor", name); err != nil {
 		return Discard(err)
 	}
 	r, what := job.resumption(), fmt.Sprintf("cursor %q", name)
+	if err := r.claim.cutError(); err != nil {
+		return err
+	}
 	data, err := encodeValue(what, value)
 	if err != nil {
 		return err
@@ -45,6 +49,7 @@ func Load[T any](ctx context.Context, job RunningJob, name string) (value T, fou
 		return value, false, Discard(err)
 	}
 	r, what := job.resumption(), fmt.Sprintf("cursor %q", name)
+	ctx = unobserved(ctx)
 	if err := r.load(ctx); err != nil {
 		return value, false, err
 	}

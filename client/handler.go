@@ -20,7 +20,7 @@ func (s *slotRunner) callHandler(f RawHandler, c *claim) (result []byte, err err
 	}
 	s.running, c.resume.goroutine = c, s.goroutine
 	if len(l.worker.config.middleware) == 0 {
-		result, err = l.runHandler(c.ctx, f, c)
+		result, err = l.runHandler(&c.handler, f, c)
 	} else {
 		result, err = l.runMiddleware(f, c)
 	}
@@ -31,7 +31,7 @@ func (s *slotRunner) callHandler(f RawHandler, c *claim) (result []byte, err err
 func (l *workerSession) runMiddleware(f RawHandler, c *claim) (_ []byte, err error) {
 	defer catchPanic(&err)
 	var result []byte
-	err = around(c.ctx, l.worker.config.middleware, c.raw.JobMeta, func(ctx context.Context) (err error) {
+	err = around(&c.handler, l.worker.config.middleware, c.raw.JobMeta, func(ctx context.Context) (err error) {
 		result, err = l.runHandler(ctx, f, c)
 		return err
 	})
@@ -42,7 +42,11 @@ func (l *workerSession) runMiddleware(f RawHandler, c *claim) (_ []byte, err err
 // runHandler restores the payload, calls the handler and transforms its result.
 func (l *workerSession) runHandler(ctx context.Context, f RawHandler, c *claim) (_ []byte, err error) {
 	defer catchPanic(&err)
-	if err := l.client.openPayload(ctx, &c.raw); err != nil {
+	if err := l.client.openPayload(unobserved(ctx), &c.raw); err != nil {
+		return nil, err
+	}
+	c.observeStop() // loading the payload may have outlasted the lease
+	if err := c.cutError(); err != nil {
 		return nil, err
 	}
 	result, err := f(ctx, &c.raw)
@@ -50,6 +54,7 @@ func (l *workerSession) runHandler(ctx context.Context, f RawHandler, c *claim) 
 	if err = c.resume.outcome(err); err != nil {
 		return nil, err
 	}
+	c.stop.completed.Store(true)
 	if l.client.store.store != nil && errors.Is(context.Cause(ctx), ErrDraining) {
 		ctx = l.ctx // a result after the grace period still counts
 	}

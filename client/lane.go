@@ -411,6 +411,9 @@ func (s *slotRunner) runOne(c *claim) *claim {
 func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l := s.lane.session
 	outcome := c.resume.close(err)
+	if outcome != nil && c.stop.wasDue.Load() && !errors.Is(outcome, ErrSnoozed) {
+		c.cut() // the outage may have caused the failure
+	}
 	l.tell(EventReturned, c, outcome)
 	c.awaitTimeout(outcome)
 	if _, panicked := errors.AsType[*PanicError](err); !panicked {

@@ -24,7 +24,7 @@ type claimState uint8
 const (
 	claimHeld      claimState = iota // the handler runs, or will
 	claimFinishing                   // the handler returned; its outcome is on the way
-	claimCut                         // the local timer ran out: to be released, if it still stands
+	claimCut                         // the handler may have observed its outageStop: renewed until it is released
 	claimLost                        // the cluster said that it is over
 )
 
@@ -41,7 +41,9 @@ type claim struct {
 	resume resumeSlot
 	timed  *timedContext // nil without a max_run
 
-	ctx     context.Context // the handler's
+	ctx     context.Context
+	handler handlerContext // ctx, for the application
+	stop    outageStop
 	cancel  context.CancelCauseFunc
 	attempt attemptContext // the parent of ctx
 
@@ -102,6 +104,7 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 		}
 		c.ctx = c.timed
 	}
+	c.handler = handlerContext{c.ctx, c}
 	c.out.sender, c.out.claim, c.out.interval = n.session.sender, c, flushAfter
 	c.raw.client, c.raw.output, c.raw.actual, c.raw.resume = n.session.client, &c.out, &c.actual, &c.resume
 	c.resume.claim, c.resume.owner = c, JobID(m.GetJob().GetCheckpointOwner())
@@ -154,7 +157,7 @@ func (t *claims) listed() []*claim {
 	defer t.mu.Unlock()
 	out := make([]*claim, 0, len(t.held))
 	for _, c := range t.held {
-		if c.state == claimHeld || c.state == claimFinishing {
+		if c.state != claimLost {
 			out = append(out, c)
 		}
 	}
@@ -168,7 +171,7 @@ func (t *claims) planBeat(most time.Duration) time.Duration {
 	defer t.mu.Unlock()
 	defer func() { t.nextBeat = now.mono + most }()
 	for _, c := range t.held {
-		if c.state == claimHeld || c.state == claimFinishing {
+		if c.state != claimLost {
 			most = min(most, c.beat-now.since(c.granted))
 		}
 	}
@@ -181,6 +184,10 @@ func (t *claims) renew(c *claim, sent instant) {
 	defer t.mu.Unlock()
 	if sent.mono > c.granted.mono {
 		c.granted = sent
+	}
+	if c.stop.due.Load() && c.left(t.clock.now()) > 0 {
+		c.stop.due.Store(false)
+		poke(t.watchPoke)
 	}
 	c.wake()
 }
@@ -237,33 +244,38 @@ func (t *claims) returned(c *claim) claimState {
 	return before
 }
 
-// lose ends a claim for its handler and reports whether this call did it.
-func (t *claims) lose(c *claim, state claimState, cause error) bool {
+// lose ends a claim for its handler and returns the state that it had before.
+func (t *claims) lose(c *claim, state claimState, cause error) claimState {
 	t.mu.Lock()
-	did := c.state == claimHeld
-	if did {
+	before := c.state
+	switch before {
+	case claimCut:
+		c.state = state
+	case claimHeld:
 		c.state, c.lostAt = state, t.clock.now()
 		c.wake()
 	}
 	t.mu.Unlock()
-	if did {
+	if before == claimHeld {
 		c.cancel(cause)
 	}
-	return did
+	return before
 }
 
-// overdue gives the claims whose local timer has run out, and how long until the next one does, at most watchMost.
+// overdue marks and returns the claims whose local timer has run out, and how long until the next one does, at most watchMost.
 func (t *claims) overdue() (out []*claim, next time.Duration) {
 	now, next := t.clock.now(), watchMost
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, c := range t.held {
-		if c.state != claimHeld || !c.started {
+		if c.state != claimHeld || !c.started || c.stop.due.Load() {
 			continue
 		}
 		if left := c.left(now); left > 0 {
 			next = min(next, left)
 		} else {
+			c.stop.wasDue.Store(true)
+			c.stop.due.Store(true)
 			out = append(out, c)
 		}
 	}
@@ -278,9 +290,8 @@ func (l *workerSession) watch(ctx context.Context) {
 	for {
 		late, next := l.claims.overdue()
 		for _, c := range late {
-			if l.claims.lose(c, claimCut, ErrClaimLost) {
-				l.logger.Warn("no heartbeat response for three quarters of the lease; handler cancelled", "job", c.raw.ID, "fence", c.fence)
-				l.tell(EventLost, c, ErrClaimLost)
+			if c.stop.listening.Load() {
+				c.observeStop()
 			}
 		}
 		timer.Reset(next)

@@ -65,6 +65,7 @@ func (r *resumption) wait(ctx context.Context, wait *fairlanev1.NewWait, read fu
 	if err := r.begin(ctx); err != nil {
 		return err
 	}
+	ctx = unobserved(ctx)
 	op := r.callWait(ctx, wait.GetName())
 	defer r.end(op)
 	steady, cancel := until(context.WithoutCancel(ctx), r.attempt)

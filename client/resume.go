@@ -97,6 +97,8 @@ type resumption struct {
 	aborted     error // the outcome, whatever the handler returns
 	closed      bool
 	steps       sync.WaitGroup // only grows until closed is set
+	saves       int            // that have begun and not returned
+	saveEnded   sync.Cond
 
 	history
 	sequencer
@@ -121,6 +123,7 @@ func newResumption(attempt context.Context, client *Client, cluster testhook.Che
 		history: history{records: map[checkpointKey]*record{}}, idleness: idleness{blocked: map[*operation]int{}},
 		tags: map[goroutine.Tag]*operation{nil: nil}, running: map[*operation]bool{}, failures: map[savederror.Identity][]stepFailure{},
 	}
+	r.saveEnded.L = &r.mu
 	r.halt = sync.OnceFunc(func() { close(r.halted) })
 	r.replay.Store(r.slot.replayRecords)
 	if scripted.Marked(attempt) {
@@ -330,11 +333,12 @@ func (s *resumeSlot) close(err error) error {
 	case suspended != nil:
 		err = suspended
 		r.awaitSteps(nil)
-	case err == nil:
+	case err == nil && r.claim.cutError() == nil:
 		return r.showSkipped(r.session, math.MaxUint64)
 	default:
 		r.awaitSteps(time.After(failedStepWait))
 	}
+	r.awaitSaves()
 	ctx, cancel := context.WithTimeout(r.session, goodbyeLimit)
 	defer cancel()
 	_ = r.reportEchoes(ctx) // at worst, the next attempt shows a text once instead of twice

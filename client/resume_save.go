@@ -95,6 +95,8 @@ func (r *resumption) sendPatiently(ctx context.Context, req *fairlanev1.SaveChec
 // save seals and stores a checkpoint, and queues it as the outcome of op, which is nil for a cursor.
 // It outlives ctx, because the work has been done.
 func (r *resumption) save(ctx context.Context, what string, c *fairlanev1.NewCheckpoint, op *operation) (sequence uint64, err error) {
+	r.countSaves(1)
+	defer r.countSaves(-1)
 	ctx, cancel := until(context.WithoutCancel(ctx), r.session)
 	defer cancel()
 	if c.Value, err = r.seal(ctx, checkpointKey{c.GetType(), c.GetName()}, what, c.GetValue()); err != nil {
@@ -117,6 +119,22 @@ func (r *resumption) save(ctx context.Context, what string, c *fairlanev1.NewChe
 		return 0, permanent(fmt.Errorf("cannot save the %s: %w", what, err))
 	}
 	return req.GetSequence(), nil
+}
+
+func (r *resumption) countSaves(change int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.saves += change
+	r.saveEnded.Broadcast()
+}
+
+// awaitSaves keeps a release or a failure from overtaking a save that an outage has delayed.
+func (r *resumption) awaitSaves() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.saves > 0 {
+		r.saveEnded.Wait()
+	}
 }
 
 const (

@@ -20,7 +20,8 @@ import (
 //	})
 //
 // The value is encoded like a result, and Step returns the decoded copy in every attempt. It is saved
-// even if ctx is done by then. Steps with different names can run concurrently. An error that
+// even if ctx is done by then, unless an outage has interrupted the handler; see [Worker].
+// Steps with different names can run concurrently. An error that
 // another attempt would repeat, such as a value that is too large, matches [ErrDiscarded].
 //
 // If the handler continues after an error of f, a resumed attempt gets a copy of that error. Test it
@@ -102,10 +103,11 @@ func (s stepCall) outcome(ctx context.Context, run func(context.Context) error, 
 		return nil, err
 	}
 	defer r.steps.Done()
-	began, err := time.Now(), context.Cause(ctx)
+	began, err := time.Now(), context.Cause(unobserved(ctx))
 	if err == nil {
 		r.enter(ctx, op, func(ctx context.Context) { err = run(ctx) })
 		probeError(err)
+		err = cmp.Or(err, r.claim.cutError())
 	}
 	c := &fairlanev1.NewCheckpoint{Type: CheckpointStep, Name: s.name, DurationMs: time.Since(began).Milliseconds()}
 	r.mu.Lock()

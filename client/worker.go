@@ -24,6 +24,11 @@ const DefaultLanes = "manual>*:5"
 // which also matches ErrClaimLost. The context's Deadline reports MaxRun, but the cluster decides
 // when it has passed, and Err is context.Canceled in every case.
 //
+// The context is also cancelled with ErrClaimLost after three quarters of a lease without an
+// acknowledged heartbeat, unless [RunThroughOutages] is set. If the handler may have observed that,
+// because Err reported it or Done was ever called, its job is released whatever it returns. Otherwise
+// its result and steps still count. See docs/features/retries-and-timeouts.md#leases.
+//
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze],
 // [RateLimited], [GiveBack] and [ErrSuspended] have their documented effects. Any other error, or a
 // panic, is a failed attempt.
@@ -57,6 +62,7 @@ type workerConfig struct {
 	user        string
 	formerGone  bool
 	single      bool
+	runThrough  bool
 	grace       time.Duration
 	stopTimeout time.Duration
 	maxIdle     *time.Duration // nil: no limit
@@ -119,6 +125,14 @@ func StopWithin(d time.Duration) WorkerOption { return func(c *workerConfig) { c
 // interrupted. By default, an idle worker keeps running. Run returns [ErrInvalidArgument] if d is
 // negative. See docs/howto/graceful-shutdown.md#exit-when-idle.
 func ExitWhenIdle(d time.Duration) WorkerOption { return func(c *workerConfig) { c.maxIdle = &d } }
+
+// RunThroughOutages keeps handlers running while the worker cannot reach the cluster. By default,
+// their contexts are cancelled after three quarters of a lease without an acknowledged heartbeat.
+//
+// In a network partition, a job can then run elsewhere while its handler still runs here, outside
+// concurrency caps and named limits. The cluster still rejects that handler's result and steps.
+// A cancellation or [MaxRun] reaches the handler only when the cluster is reachable again.
+func RunThroughOutages() WorkerOption { return func(c *workerConfig) { c.runThrough = true } }
 
 // Observe calls f for each worker event, on the goroutine where the event occurs. f must be fast
 // and safe for concurrent use. If it panics, the worker logs that and continues.
@@ -233,8 +247,9 @@ const (
 	EventRefused
 	// EventReleased means that the job was released without an outcome.
 	EventReleased
-	// EventLost means that the claim was lost. Err is [ErrAttemptTimedOut] after a timeout, and
-	// otherwise [ErrClaimLost] or the reason that the session ended.
+	// EventLost means that the claim was lost, or that an outage has interrupted the handler. Err is
+	// [ErrAttemptTimedOut] after a timeout, and otherwise [ErrClaimLost] or the reason that the
+	// session ended.
 	EventLost
 	// EventRegistered means that the worker has a new session.
 	EventRegistered

@@ -129,7 +129,9 @@ func (l *workerSession) live(ctx context.Context) error {
 	defer l.end(nil)
 	l.observe(Event{Kind: EventRegistered, Session: l.id})
 	l.aux.Go(func() { l.beats(l.ctx) })
-	l.aux.Go(func() { l.watch(l.ctx) })
+	if !l.worker.config.runThrough {
+		l.aux.Go(func() { l.watch(l.ctx) })
+	}
 	l.aux.Go(func() { l.sender.run(l.ctx) })
 	l.aux.Go(func() {
 		<-l.ctx.Done()
@@ -224,13 +226,13 @@ func (l *workerSession) lost(c *claim, why error) {
 	if timedOut {
 		cause = why
 	}
-	if !l.claims.lose(c, claimLost, cause) {
-		return
-	}
-	if timedOut {
+	before := l.claims.lose(c, claimLost, cause)
+	if timedOut && (before == claimHeld || before == claimCut) {
 		l.logTimeout(c)
 	}
-	l.tell(EventLost, c, why)
+	if before == claimHeld {
+		l.tell(EventLost, c, why)
+	}
 }
 
 // tell reports an event of a claim.
