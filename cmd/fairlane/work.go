@@ -40,6 +40,7 @@ type workFlags struct {
 	grace, killWait time.Duration
 	maxIdle         time.Duration
 	formerGone      bool
+	runThrough      bool
 	stream          bool
 	outputInterval  time.Duration
 	passKey         bool
@@ -85,6 +86,10 @@ If the job is cancelled, exceeds its time limit or loses its claim, the command 
 processes receive SIGTERM, and SIGKILL after --kill-after. Processes that the command leaves running
 are killed when it exits.
 
+Commands are stopped in the same way after three quarters of a lease without a response from the
+cluster, unless you pass --run-through-outages. Their jobs are then released without counting toward
+max_attempts, even if they exit with status 0. A command that had already succeeded keeps its result.
+
 SIGTERM starts a graceful shutdown: the worker stops claiming jobs, waits up to --grace for running
 jobs to finish, and releases the rest back to their queues. A job is released sooner if it reaches
 a step of "fairlane run" that has to run.
@@ -116,6 +121,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.killWait, "kill-after", 5*time.Second, "how long to wait between sending SIGTERM and SIGKILL to a command")
 	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
+	flags.BoolVar(&f.runThrough, "run-through-outages", false, "keep commands running while the cluster is unreachable; in a network partition, a job can then run on two workers concurrently")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
 	flags.DurationVar(&f.outputInterval, "output-interval", 250*time.Millisecond, "how long streamed output can stay buffered, from 0 to 1m; 0 sends it as soon as the command writes it")
 	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment, and let the command enqueue children with it; do not use this with untrusted commands")
@@ -215,6 +221,9 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if f.user != "" {
 		options = append(options, fairlane.OnlyUser(f.user))
 	}
+	if f.runThrough {
+		options = append(options, fairlane.RunThroughOutages())
+	}
 	if f.formerGone {
 		options = append(options, fairlane.FormerGone())
 	}
@@ -228,6 +237,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	run := func(ctx context.Context, job *fairlane.RawJob) ([]byte, error) {
 		command := command
+		command.OnSuccess = func() { scripted.Complete(ctx) }
 		if f.stream {
 			command.Stdout = job.Output()
 		}

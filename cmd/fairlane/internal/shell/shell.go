@@ -49,6 +49,9 @@ type Command struct {
 	// Linger, if set, is called when the command has exited. The processes that it left keep running
 	// until Linger returns, which it must do when ctx is done.
 	Linger func(ctx context.Context, failed bool)
+	// OnSuccess, if set, is called after Linger if the command has exited with status 0 before it was
+	// told to stop. Its output may not have been read yet.
+	OnSuccess func()
 }
 
 // ExitError is a command that ended with another code than 0, or by a signal (code -1).
@@ -118,6 +121,9 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	}()
 	end := c.await(ctx, tree, read)
 	succeeded := end.failed == nil && end.status.Exited() && end.status.ExitStatus() == 0 && ctx.Err() == nil
+	if succeeded {
+		out.Sync() // a blocked stream may have left the end of the result in the pipe
+	}
 	if left := tree.close(succeeded); left > 0 {
 		fmt.Fprintf(careless{c.Stderr}, "fairlane: %d processes of %q survived SIGKILL: they are blocked in the kernel or belong to another user\n", left, c.Argv)
 	}
@@ -143,6 +149,9 @@ func (c Command) await(ctx context.Context, tree *tree, read <-chan struct{}) en
 	case last := <-tree.ended:
 		if c.Linger != nil {
 			c.Linger(ctx, last.status != 0)
+		}
+		if c.OnSuccess != nil && last.failed == nil && last.status == 0 {
+			c.OnSuccess()
 		}
 		select {
 		case <-read:
