@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
@@ -107,14 +108,18 @@ func (r *run) mend(ctx context.Context) error {
 	if err := r.cluster.Heal(); err != nil {
 		return err
 	}
-	for _, node := range r.cluster.Nodes {
+	var restarts sync.WaitGroup // No node is ready before a majority runs.
+	errs := make([]error, len(r.cluster.Nodes))
+	for i, node := range r.cluster.Nodes {
 		if node.Running() {
-			if err := node.Signal(syscall.SIGCONT); err != nil {
-				return err
-			}
-		} else if err := r.cluster.Restart(ctx, node); err != nil {
-			return err
+			errs[i] = node.Signal(syscall.SIGCONT)
+		} else {
+			restarts.Go(func() { errs[i] = r.cluster.Restart(ctx, node) })
 		}
+	}
+	restarts.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
 	}
 	return r.cluster.WaitVoters(ctx)
 }

@@ -131,6 +131,10 @@ func (r *run) step(ctx, life context.Context, s step) error {
 		return r.fault(ctx, string(first), word(0))
 	case "heal", "restart":
 		return r.mend(ctx)
+	case "pause":
+		length, err := time.ParseDuration(word(0))
+		time.Sleep(length)
+		return err
 	case "clock":
 		return r.moveClock(ctx, word(0))
 	case "await":

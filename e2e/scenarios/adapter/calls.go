@@ -40,6 +40,7 @@ type options struct {
 	StopWithinMs int64    `json:"stopWithinMs"`
 	Warm         uint32   `json:"warm"`
 	SingleCalls  bool     `json:"singleCalls"`
+	RunThrough   bool     `json:"runThroughOutages"`
 
 	ExitWhenIdleMs *int64 `json:"exitWhenIdleMs"`
 

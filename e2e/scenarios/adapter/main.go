@@ -221,6 +221,7 @@ func (a *adapter) work(c *client, o options, program bool) error {
 	if o.ExitWhenIdleMs != nil {
 		options = append(options, fairlane.ExitWhenIdle(ms(*o.ExitWhenIdleMs)))
 	}
+	options = appendIf(options, o.RunThrough, fairlane.RunThroughOutages())
 	made := fairlane.NewWorker(c.Client, appendIf(options, o.SingleCalls, fairlane.SingleCalls())...)
 	for _, kind := range o.Kinds {
 		made.HandleFunc(kind, a.steps)

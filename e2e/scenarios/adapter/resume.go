@@ -16,7 +16,7 @@ type attempt struct {
 	adapter  *adapter
 	job      *fairlane.RawJob
 	children map[string]fairlane.Child[fairlane.Raw]
-	ran      func(step string)
+	event    func(name, why, step string)
 }
 
 // resumable performs one step, and returns its value, or nil if it has none.
@@ -29,7 +29,7 @@ func (r *attempt) resumable(ctx context.Context, word string, rest []json.RawMes
 			return nil, err
 		}
 		return fairlane.Step(ctx, r.job, name, func(ctx context.Context) (json.RawMessage, error) {
-			r.ran(name)
+			r.event("step", "", name)
 			return r.perform(ctx, nested)
 		})
 	case "count":
@@ -51,6 +51,11 @@ func (r *attempt) resumable(ctx context.Context, word string, rest []json.RawMes
 			return nil, err
 		}
 		return fairlane.WaitForSignal[json.RawMessage](ctx, r.job, name, ms(timeout))
+	case "notice_stop":
+		if err := r.adapter.do(ctx, r.job, "hold", nil); err != nil {
+			r.event("stopped", string(fairlane.ReasonOf(err)), "")
+		}
+		return nil, nil
 	case "try":
 		if err := decode(rest, &nested); err != nil {
 			return nil, err

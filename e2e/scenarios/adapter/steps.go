@@ -52,7 +52,7 @@ func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byt
 	if err := json.Unmarshal(job.Payload, &args); err != nil {
 		return nil, fairlane.Discard(err)
 	}
-	run := &attempt{adapter: a, job: job, children: map[string]fairlane.Child[fairlane.Raw]{}, ran: func(step string) { event("step", "", step) }}
+	run := &attempt{adapter: a, job: job, children: map[string]fairlane.Child[fairlane.Raw]{}, event: event}
 	return run.perform(ctx, args.Do)
 }
 
@@ -109,6 +109,9 @@ func (a *adapter) do(ctx context.Context, job *fairlane.RawJob, word string, res
 		case <-a.gate(idText(job.ID)):
 			return nil
 		}
+	case "busy":
+		<-a.gate(idText(job.ID))
+		return nil
 	case "until_stopped":
 		<-ctx.Done()
 		return context.Cause(ctx)
