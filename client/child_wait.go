@@ -82,7 +82,7 @@ func awaitChildren[R, T any](ctx context.Context, r *resumption, children []Chil
 		return nil, err
 	}
 	if len(children) == 0 {
-		return []T{}, context.Cause(unobserved(ctx))
+		return []T{}, context.Cause(ctx)
 	}
 	ids := make([]uint64, len(children))
 	r.mu.Lock()

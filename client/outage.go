@@ -9,7 +9,7 @@ import (
 
 // outageStop is the worker's own stop of a handler, after three quarters of a lease without an
 // acknowledged heartbeat. It takes effect only when the handler can observe it. Until then the claim's
-// context stays live, so output, saves and the result just wait for the cluster. From then on the
+// context stays live, so earlier output, saves and the result just wait for the cluster. From then on the
 // claim is claimCut, and whatever completes may be partial.
 type outageStop struct {
 	due       atomic.Bool // until the lease is renewed; written under the claim table's lock
@@ -53,9 +53,9 @@ func unobserved(ctx context.Context) context.Context {
 	return ctx
 }
 
-// observeStop makes a stop that is due take effect.
+// observeStop makes a stop that is due take effect. c can be nil.
 func (c *claim) observeStop() {
-	if c.stop.due.Load() && !c.stop.completed.Load() {
+	if c != nil && c.stop.due.Load() && !c.stop.completed.Load() {
 		c.cut()
 	}
 }

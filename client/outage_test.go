@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/scripted"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -79,16 +80,62 @@ func TestObservingTheStop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				id := w.firstAttempt(func(ctx context.Context, job *RawJob) error {
+					_ = job.Token("done") // buffered until the outage has begun
 					time.Sleep(c.looks)
 					c.look(ctx)
 					time.Sleep(c.returns - c.looks)
-					_ = job.Token("done.")
 					return c.err
 				})
 				w.outage()
 				advance(outageLength)
 				w.wantReleases(id, c.releases)
-				if got := string(w.job(id).outputs[1]); c.releases == 0 && got != "done." {
+				if got := string(w.job(id).outputs[1]); c.releases == 0 && got != "done" {
+					t.Errorf("output %q", got)
+				}
+				if got := w.count(EventLost); got != c.releases {
+					t.Errorf("%d EventLost, want %d", got, c.releases)
+				}
+			})
+		})
+	}
+}
+
+func TestCallsAfterTheStop(t *testing.T) {
+	write := func(_ context.Context, job *RawJob) error { return job.Token("text") }
+	for name, c := range map[string]struct {
+		call     func(context.Context, *RawJob) error
+		options  []WorkerOption
+		err      error
+		releases int
+	}{
+		"handler":             {call: write, err: ErrClaimLost, releases: 1},
+		"run through outages": {call: write, options: []WorkerOption{RunThroughOutages()}},
+		"command that has exited": {call: func(ctx context.Context, job *RawJob) error {
+			scripted.Complete(ctx)
+			return write(ctx, job)
+		}},
+		"new step": {err: ErrClaimLost, releases: 1, call: func(ctx context.Context, job *RawJob) error {
+			_, err := Step(ctx, job, "next", func(context.Context) (int, error) { return 1, nil })
+			return err
+		}},
+		"replayed output": {call: func(_ context.Context, job *RawJob) error {
+			job.resumption().replayOutput(&record{}, nil, []byte("text"))
+			return nil
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				id := w.firstAttempt(func(ctx context.Context, job *RawJob) error {
+					time.Sleep(afterStop)
+					if err := c.call(ctx, job); !errors.Is(err, c.err) {
+						t.Errorf("the call returned %v, want %v", err, c.err)
+					}
+					return nil
+				}, c.options...)
+				w.outage()
+				advance(outageLength)
+				w.wantReleases(id, c.releases)
+				if got := string(w.job(id).outputs[1]); (got == "text") != (c.err == nil) {
 					t.Errorf("output %q", got)
 				}
 				if got := w.count(EventLost); got != c.releases {

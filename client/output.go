@@ -48,6 +48,9 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 // output permanently, Write returns that error, and the attempt fails. The writer is safe for concurrent use,
 // but a Write that blocks can be interleaved with others. A job constructed directly in a test
 // discards its output, unless fairlanetest.Run records it.
+//
+// A Write that starts after the worker has stopped the handler for an outage also returns
+// ErrClaimLost, and the job is then released; see [Worker].
 func (m JobMeta) Output() io.Writer {
 	if m.resume == nil {
 		return io.Discard

@@ -14,6 +14,7 @@ const maxEchoed = 1000
 
 // Write sends the handler's output to the stream, and records it for a replay.
 func (s *resumeSlot) Write(p []byte) (int, error) {
+	s.claim.observeStop() // a handler that streams may check nothing but this error
 	shown := p
 	switch r := s.state.Load(); {
 	case r != nil && r.stepped.Load():

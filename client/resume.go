@@ -212,6 +212,7 @@ func (r *resumption) failAttempt(err error) error {
 
 // begin precedes a step, an enqueue or a wait. It does not check whether ctx is done.
 func (r *resumption) begin(ctx context.Context) error {
+	r.claim.observeStop() // a replayed operation would not wait for the cluster
 	r.mu.Lock()
 	r.wentOn(nil)
 	err := r.refusal(context.WithoutCancel(ctx))

@@ -26,8 +26,8 @@ const DefaultLanes = "manual>*:5"
 //
 // The context is also cancelled with ErrClaimLost after three quarters of a lease without an
 // acknowledged heartbeat, unless [RunThroughOutages] is set. If the handler may have observed that,
-// because Err reported it or Done was ever called, its job is released whatever it returns. Otherwise
-// its result and steps still count. See docs/features/retries-and-timeouts.md#leases.
+// because Err, a write or a step reported it or Done was ever called, its job is released whatever it
+// returns. Otherwise its result and steps still count. See docs/features/retries-and-timeouts.md#leases.
 //
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze],
 // [RateLimited], [GiveBack] and [ErrSuspended] have their documented effects. Any other error, or a

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { Client, type Job, reasonOf } from "../src/index.js";
 import { Worker, type WorkerEvent } from "../src/worker/index.js";
@@ -105,4 +106,26 @@ test("without a majority for longer than a lease, handlers are told; all goes on
   assert.equal((await job2.get()).state, "pending");
   stop.abort();
   await over;
+});
+
+test("an outage is reported as one lost event if the work is dropped", async () => {
+  const events: WorkerEvent[] = [],
+    stop = new AbortController(),
+    signalNodes = (name: NodeJS.Signals): void =>
+      cluster.endpoints.forEach((_, i) => cluster.signal(i, name));
+  const over = new Worker(client, { lanes: "outage:1", observe: (event) => events.push(event) })
+    .handle("partial", async (_, run) => {
+      if (run.attempt > 1) return;
+      signalNodes("SIGSTOP");
+      await once(run.signal, "abort");
+      signalNodes("SIGCONT");
+    })
+    .run({ signal: stop.signal });
+  const job = await client.enqueue("partial", null, { queue: "outage", leaseMs: 6000, heartbeatMs: 1000 });
+  await job.wait();
+  stop.abort();
+  await over;
+  const kinds = events.filter(({ attempt }) => attempt === 1).map(({ kind }) => kind);
+  // On a slow machine, the lease can expire before the release.
+  assert.match(kinds.join(" "), /^started lost ended( released)?$/);
 });

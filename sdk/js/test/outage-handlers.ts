@@ -33,6 +33,8 @@ export const observing: Record<string, Work> = {
   "fetches later": after((signal, url) => fetch(url, { signal })),
   "derives a signal later": after((signal) => AbortSignal.any([signal]).aborted),
   "takes the signal later": (run) => outage(run).then(() => run.signal.aborted),
+  writes: (run) => outage(run).then(() => run.write("late").catch(() => {})),
+  "starts a step": (run) => outage(run).then(() => run.step("next", () => 1).catch(() => {})),
   listens: across((signal) => once(signal, "abort")),
   "sets onabort": across((signal) => new Promise((resolve) => (signal.onabort = resolve))),
   fetches: across((signal, url) => fetch(url, { signal })),
@@ -48,6 +50,7 @@ export const observing: Record<string, Work> = {
 
 export const unaware: Record<string, Work> = {
   "ignores the signal": outage,
+  "reports progress": (run) => outage(run).then(() => run.progress(1)),
   "destructures the run": after(() => {}),
   "copies the run later": (run) => outage(run).then(() => ({ ...run })),
   "has stopped using the signal": async (run) => {
@@ -63,12 +66,19 @@ const works = { ...observing, ...unaware };
 export default {
   async job({ work, url }, run) {
     await works[work]!(run, url);
-    await run.write("output").catch(() => {});
+  },
+  async writesFirst(_, run) {
+    await Promise.all([run.write("one "), run.write("two")]);
+  },
+  async streams(_, run) {
+    await run.write("before");
+    await outage(run);
+    await run.write("after");
+    throw new Error("the write did not reject");
   },
   async step({ work, url }, run) {
     await run.step("work", async () => void (await works[work]!(run, url))).catch(() => {});
     await run.save("cursor", 1).catch(() => {});
-    await run.step("next", () => 1).catch(() => {});
   },
   async failingStep(_, run) {
     await run
@@ -84,6 +94,6 @@ export default {
   async waitsForNextStop(_, run) {
     await outage(run);
     run.progress(1);
-    for (; ; await setTimeout(1)) await run.write("");
+    for (; ; await setTimeout(1)) await outage(run);
   },
 } satisfies Record<string, (args: { work: string; url: string }, run: DurableRun) => Promise<void>>;

@@ -62,6 +62,8 @@ async function start(
       if (m.t === "done") done.tell(m.all[0]!.outcome);
       else if (m.t === "write") output.push(m.data);
       else if (m.t === "progress") progressed.tell();
+      // A handler thread's second write reaches the main thread after this stop.
+      if (m.t === "write" && kind === "writesFirst") queueMicrotask(() => attempts.stopForOutage(fence));
     },
   });
   const job = { id: "1", kind, prerequisites: {}, json: JSON.stringify({ work, url }) };
@@ -94,10 +96,19 @@ for (const rooms of [undefined, threads]) {
   for (const work of Object.keys(unaware))
     test(`${mode}: a handler that ${work} keeps its work`, async (t) => {
       const job = await start(t, "job", { rooms, work });
-      assert.deepEqual(await job.offered, { ...success, output: "output" });
+      assert.deepEqual(await job.offered, success);
       const step = await start(t, "step", { rooms, work });
-      assert.deepEqual(await step.offered, { ...success, saved: ["work", "cursor", "next"] });
+      assert.deepEqual(await step.offered, { ...success, saved: ["work", "cursor"] });
     });
+
+  test(`${mode}: a write after the stop rejects`, async (t) => {
+    assert.deepEqual(await (await start(t, "streams", { rooms })).offered, { ...nothing, output: "before" });
+  });
+
+  test(`${mode}: output that was written before the stop is kept`, async (t) => {
+    const { offered } = await start(t, "writesFirst", { rooms });
+    assert.deepEqual(await offered, { ...success, output: "one two" });
+  });
 
   test(`${mode}: a step's error after the stop is not saved, and a fallback does not count`, async (t) => {
     assert.deepEqual(await (await start(t, "failingStep", { rooms })).offered, nothing);

@@ -300,8 +300,12 @@ class Run(Resumable):
         In a thread, this blocks while 1 MiB is unacknowledged. In an ``async def`` handler it never blocks, so call
         ``await run.drain()`` periodically for backpressure. Raises ClaimLost or Cancelled once the claim is lost or the
         job is cancelled. If the cluster permanently rejects output, the attempt fails with OUTPUT_REJECTED.
+
+        Like ``check``, it also raises ClaimLost once the worker has stopped the handler for an outage. No later result,
+        step or cursor of this attempt is then stored.
         """
         data = text.encode() if isinstance(text, str) else bytes(text)
+        self._sink.why(0)  # observes an outage stop, so that the sink raises; the SDK's own writes skip this
         if self._resume:
             data = self._resume.filter_output(data)
         elif self._preamble is None:

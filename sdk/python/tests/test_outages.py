@@ -27,7 +27,8 @@ def work(run: Run, how: str) -> str:
     """Return "first" in the first attempt, after the test has allowed it."""
     if run.attempt > 1:
         return "again"
-    run.write("before.")
+    run.set_output_interval(60)
+    run.write("before")
     flag("started").touch()
     if how == "wait":
         run.stopped(HOUR)
@@ -50,8 +51,13 @@ def work(run: Run, how: str) -> str:
             flag("observed").touch()
             until(lambda: run._sink.why(0) is Cancelled)
             flag("cancelled").touch()
-        else:
+        elif how == "write":
             run.write("after")
+            flag("written").touch()
+        elif how == "replay":
+            run._resume.show(b"replayed")
+        else:
+            run.progress(1)
     return "first"
 
 
@@ -141,16 +147,24 @@ class ThreadsTest(OutageTest):
                 self.begin(handler, "busy")
                 self.expire()
                 self.expect("first", 1)
-                self.assertEqual(b"".join(chunk.data for chunk in self.job.stream()), b"before.after")
+                self.assertEqual(b"".join(chunk.data for chunk in self.job.stream()), b"before")
+
+    def test_replayed_output_does_not_observe_the_stop(self):
+        self.start()
+        self.begin(plain, "replay")
+        self.expire()
+        self.expect("first", 1)
+        self.assertEqual(b"".join(chunk.data for chunk in self.job.stream()), b"beforereplayed")
 
     def test_nothing_counts_after_the_stop_is_observed(self):
         self.start()
-        cases = [(handler, how) for handler in (plain, stepped) for how in ("poll", "wait", "check", "new step", "fail")]
+        cases = [(handler, how) for handler in (plain, stepped) for how in ("poll", "wait", "check", "write", "new step", "fail")]
         for handler, how in (*cases, (plain, "cursor"), (coroutine, "await"), (stepped_coroutine, "await")):
             with self.subTest(handler.kind, how=how):
                 self.begin(handler, how)
                 self.expire()
                 self.expect("again", 2)
+                self.assertFalse(flag("written").exists())
 
     def test_a_step_that_waits_for_its_save_is_kept(self):
         self.start()
@@ -213,6 +227,18 @@ class WorkerTest(OutageTest):
         self.expire(HOUR)
         self.assertTrue(self.running.health().live)
         self.expect("first", 1)
+
+    def test_a_stopped_handler_is_hung_once_the_cluster_reports_the_loss(self):
+        self.start(stop_within=0)
+        self.begin(plain, "busy")
+        self.expire(HOUR)
+        with self.assertLogs("fairlane", "WARNING") as logs:
+            self.down = ()
+            self.running._session.release([self.claim.fence])  # the next heartbeat reports the claim as lost
+            until(lambda: not self.running.health().live)
+            until(lambda: any("after it was told to stop" in line for line in logs.output))
+        self.recover()
+        self.assertEqual(self.job.wait(PATIENCE), "again")
 
     def test_the_option_and_its_flag(self):
         self.assertRaisesRegex(InvalidArgument, "True or False", self.worker, plain, run_through_outages="false")

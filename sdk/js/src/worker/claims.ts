@@ -22,6 +22,8 @@ export interface Claim {
   state: "held" | "finishing" | "lost";
   /** hadOutage: the local timer has stopped the handler. The claim is still renewed, and can still succeed. */
   hadOutage?: boolean;
+  /** reportedLost: its `lost` event was sent. */
+  reportedLost?: boolean;
   /** granted is the moment from which the lease is counted. */
   granted: number;
   /** started: the local timer counts. */

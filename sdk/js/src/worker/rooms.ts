@@ -217,7 +217,7 @@ class Room {
           } else {
             // If the handler has set no interval, that of the middleware on this thread applies.
             if (m.intervalMs !== undefined) run.setOutputInterval(m.intervalMs);
-            run.write(m.data).then(
+            running.forward(m.data).then(
               () => send({ t: "has", bytes: m.data.length }),
               (error: unknown) => send({ t: "failed", error: pack(error) }),
             );

@@ -76,7 +76,8 @@ export interface Run {
   /**
    * Appends to the job's output, which clients can read while the job runs. Await it for
    * backpressure: it waits while more than 1 MiB is unacknowledged. If the output cannot be stored,
-   * it rejects and the attempt fails.
+   * it rejects and the attempt fails. It also rejects once the claim is lost, the job is cancelled, or
+   * `signal` has aborted for an outage, which counts as observing that abort.
    */
   write(data: string | Uint8Array): Promise<void>;
   /**
@@ -198,6 +199,7 @@ export class Running implements Attempt {
   private written = 0;
   private taken = 0;
   private over = false;
+  private isForwarding = false;
   private waiting: (() => void)[] = [];
 
   constructor(
@@ -370,9 +372,21 @@ export class Running implements Attempt {
     return this.port.results(query);
   }
 
+  /** forward writes the output of a handler thread, which may predate a stop for an outage and so does not observe it. */
+  forward(data: Uint8Array): Promise<void> {
+    this.isForwarding = true;
+    try {
+      return this.run.write(data); // middleware may have wrapped it
+    } finally {
+      this.isForwarding = false;
+    }
+  }
+
   /** write hands everything over before it waits, so that writes keep their order and none is cut short. */
   private async write(data: string | Uint8Array): Promise<void> {
     if (this.over) throw new Error("the job's output is closed because the handler has returned");
+    if (!this.isForwarding) this.observeOutage();
+    this.checkUnobserved();
     this.checkWritable();
     this.send(this.bytesOf(data));
     while (this.written - this.taken > maxAhead && !this.over) {

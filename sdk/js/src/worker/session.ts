@@ -119,7 +119,7 @@ export class WorkerSession {
       outage: config.runThroughOutages ? undefined : (claim) => this.stopForOutage(claim),
       lost: (claim, why, reason) => {
         if (reason === "TIMED_OUT") this.tell(timeoutLine(claim));
-        this.event("lost", claim, why);
+        this.reportLost(claim, why);
       },
       release: (fences) => void this.release(fences).catch(() => undefined),
       draining: (draining) => {
@@ -189,6 +189,11 @@ export class WorkerSession {
     this.sendAssigned();
     this.tell({ t: "outage", fence: claim.fence });
     this.tell(outageLine(claim));
+  }
+
+  private reportLost(claim: Claim, why: string): void {
+    if (!claim.reportedLost) this.event("lost", claim, why);
+    claim.reportedLost = true;
   }
 
   private end(why: unknown): void {
@@ -394,15 +399,14 @@ export class WorkerSession {
       claim.done = resolve;
       this.assign(claim, lane.text);
     });
+    // The main thread has already replaced a result that may be partial.
+    const dropped = claim.hadOutage && claim.stopped !== "CANCELLED" && !("result" in outcome);
+    if (dropped) this.reportLost(claim, "no heartbeat response for three quarters of the lease");
     this.event("ended", claim, "error" in outcome ? outcome.error : undefined);
     // A release cannot report the cost, and a cancelled job ignores the outcome.
     if ("giveBackMs" in outcome && outcome.cost !== undefined && claim.stopped === "CANCELLED")
       outcome = { snoozeMs: 0, cost: outcome.cost };
-    // The main thread has already replaced a result that may be partial.
-    const stopped =
-      claim.hadOutage && claim.stopped !== "CANCELLED"
-        ? !("result" in outcome)
-        : claim.stopped === "DRAINING" && "error" in outcome;
+    const stopped = dropped || (claim.stopped === "DRAINING" && "error" in outcome);
     if (claim.state !== "held" || stopped || "giveBackMs" in outcome) {
       await this.saveCost(claim, outcome);
       await this.giveBack(claim);

@@ -83,6 +83,7 @@ export class Replay {
     const parent = this.enclosing;
     const run = async (): Promise<T> => {
       if (!isCursor) this.noteBusy();
+      if (!isCursor && this.isActive) this.running.observeOutage(); // a replay would not wait for the cluster
       if (!isCursor || this.fatal || (this.closed && !parent)) this.checkActive();
       return await work(parent);
     };
