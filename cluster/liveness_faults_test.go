@@ -64,9 +64,9 @@ func (w *liveness) strand(n *simNode) {
 }
 
 func (w *liveness) slowDisk(n *simNode) {
-	pace := pick(w.Rand, 20*time.Millisecond, 150*time.Millisecond)
+	pace := pick(w.Rand, 20*time.Millisecond, 150*time.Millisecond, 400*time.Millisecond)
 	w.note("node %d takes %v to write", n.id, pace)
-	n.setPace(pace)
+	n.setFsync(pace)
 }
 
 func (w *liveness) transfer(to *simNode) {

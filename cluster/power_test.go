@@ -118,7 +118,14 @@ func (w *simulation) mend() {
 func (n *simNode) setPace(pace time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.pace = pace
+	n.pace, n.votePace = pace, 0
+}
+
+// setFsync is setPace for a disk on which a vote takes its four fsyncs too.
+func (n *simNode) setFsync(d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.pace, n.votePace = d, 4*d
 }
 
 func (w *simulation) fault() {
@@ -126,7 +133,7 @@ func (w *simulation) fault() {
 	one := w.nodes[w.IntN(len(w.nodes))]
 	switch kind := w.IntN(20); {
 	case kind < 5:
-		one.setPace([]time.Duration{0, 200 * time.Microsecond, 2 * time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond}[w.IntN(5)])
+		one.setFsync([]time.Duration{0, 200 * time.Microsecond, 2 * time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond}[w.IntN(5)])
 	case kind < 8: // any of the nodes lose power
 		for _, n := range w.nodes {
 			if w.IntN(2) == 0 {

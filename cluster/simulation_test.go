@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -66,6 +67,7 @@ type simNode struct {
 	log       []*raft.Log
 	writing   []*raft.Log
 	pace      time.Duration // of a write
+	votePace  time.Duration // of a write of the term and vote
 	stable    map[string][]byte
 	snapshots []*simSnapshot
 }
@@ -161,6 +163,11 @@ func (n *simNode) start() {
 // synchronously, before the term can change again.
 func (p *simProcess) checkElection(o *raft.Observation) bool {
 	if state, ok := o.Data.(raft.RaftState); !ok || state != raft.Leader || p.isDead() {
+		return false
+	}
+	// The only voter wins before its vote is stored, and can do nothing until then.
+	voters := slices.DeleteFunc(slices.Clone(p.raft.GetConfiguration().Configuration().Servers), isNonvoter)
+	if len(voters) == 1 && p.stores.Log.SyncVote() != nil {
 		return false
 	}
 	w, term := p.n.w, p.raft.CurrentTerm()
@@ -285,12 +292,26 @@ func (p *simProcess) IsMonotonic() bool { return p.n.w.monotonic }
 // Term and vote.
 
 func (p *simProcess) Set(key, value []byte) error {
+	return p.SetAll(map[string][]byte{string(key): slices.Clone(value)})
+}
+
+func (p *simProcess) SetAll(values map[string][]byte) error {
+	p.n.mu.Lock()
+	pace := p.n.votePace
+	if maps.EqualFunc(values, map[string][]byte{"CurrentTerm": p.n.stable["CurrentTerm"]}, bytes.Equal) {
+		pace = 0
+	}
+	p.n.mu.Unlock()
+	select {
+	case <-time.After(pace):
+	case <-p.ended:
+	}
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	if p.dead {
 		return errNoPower
 	}
-	p.n.stable[string(key)] = slices.Clone(value)
+	maps.Copy(p.n.stable, values)
 	return nil
 }
 
@@ -499,17 +520,17 @@ func (p *simProcess) AppendEntries(id raft.ServerID, target raft.ServerAddress, 
 	return ask(p, target, &own, nil, answer)
 }
 
-func (p *simProcess) RequestVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
+func (p *simProcess) RequestVote(_ raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
 	own := *request // raft sends the same one to every voter, and each changes it
 	err := ask(p, target, &own, nil, answer)
-	answer.Granted = answer.Granted && p.wire.CountVote(id)
+	answer.Granted = answer.Granted && p.wire.CountVote()
 	return err
 }
 
 func (p *simProcess) RequestPreVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
 	own := *request
 	err := ask(p, target, &own, nil, answer)
-	answer.Granted = answer.Granted && p.wire.CountVote(id)
+	answer.Granted = answer.Granted && p.wire.CountPreVote(id)
 	return err
 }
 

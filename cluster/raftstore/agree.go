@@ -22,7 +22,7 @@ import (
 type Log struct {
 	raft.LogStore
 	behind *writeBehind // below LogStore
-	stable raft.StableStore
+	stable *deferredStore
 
 	mu          sync.Mutex
 	index, term uint64 // of the newest snapshot
@@ -143,6 +143,9 @@ func (a *Log) GetLog(index uint64, log *raft.Log) error {
 func (a *Log) StoreLog(log *raft.Log) error { return a.StoreLogs([]*raft.Log{log}) }
 
 func (a *Log) StoreLogs(logs []*raft.Log) error {
+	if err := a.SyncVote(); err != nil {
+		return err
+	}
 	err := a.LogStore.StoreLogs(logs)
 	if err == nil {
 		a.mu.Lock()
@@ -160,6 +163,9 @@ func (a *Log) DeleteRange(lowest, highest uint64) error {
 	}
 	if last == 0 || lowest > last {
 		return nil
+	}
+	if err := a.SyncVote(); err != nil {
+		return err
 	}
 	return a.LogStore.DeleteRange(lowest, highest)
 }
@@ -222,6 +228,9 @@ func (s *Snapshots) failed(err error) error {
 }
 
 func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration, configurationIndex uint64, wire raft.Transport) (raft.SnapshotSink, error) {
+	if err := s.log.SyncVote(); err != nil {
+		return nil, err
+	}
 	sink, err := s.SnapshotStore.Create(version, index, term, configuration, configurationIndex, wire)
 	if err != nil {
 		return nil, err

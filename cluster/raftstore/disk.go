@@ -46,6 +46,8 @@ type DiskStatus struct {
 	FreeBytes, OfBytes uint64
 	// Shortage says why the disk has too little space for new jobs. It is empty if there is enough.
 	Shortage string
+	// Slow says how long a write takes, if the disk is slow. It is empty otherwise.
+	Slow string
 }
 
 // Disk measures the writes of the log and the room of the data directory, and keeps the reserve.
@@ -55,9 +57,10 @@ type Disk struct {
 	log    hclog.Logger
 	// segmentRoom is how many preallocated bytes raft-wal's tail segment has left.
 	segmentRoom atomic.Int64
+	steps       atomic.Uint64 // see stepped
 
 	mu      sync.Mutex
-	newest  []time.Duration // a ring
+	newest  []timedWrite // a ring
 	next    int
 	buckets [len(writeBounds) + 1]uint64
 	sum     time.Duration
@@ -79,7 +82,8 @@ func newDisk(dir string, limits DiskConfig, log hclog.Logger) *Disk {
 func (d *Disk) setSegmentRoom(bytes int64) { d.segmentRoom.Store(max(bytes, 0)) }
 
 // wrote one write of the log that took so long, fsync included.
-func (d *Disk) wrote(took time.Duration) {
+func (d *Disk) wrote(took time.Duration, bytes int) {
+	write := timedWrite{time.Now(), took, bytes}
 	bucket, _ := slices.BinarySearch(writeBounds[:], took)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,10 +91,10 @@ func (d *Disk) wrote(took time.Duration) {
 	d.sum += took
 	d.writes++
 	if len(d.newest) < writesKept {
-		d.newest = append(d.newest, took)
+		d.newest = append(d.newest, write)
 		return
 	}
-	d.newest[d.next] = took
+	d.newest[d.next] = write
 	d.next = (d.next + 1) % writesKept
 }
 
@@ -98,7 +102,10 @@ func (d *Disk) wrote(took time.Duration) {
 func (d *Disk) Status() DiskStatus {
 	d.mu.Lock()
 	s := DiskStatus{Writes: d.writes, FreeBytes: d.free, OfBytes: d.of}
-	sorted := slices.Clone(d.newest)
+	sorted := make([]time.Duration, len(d.newest))
+	for i, write := range d.newest {
+		sorted[i] = write.took
+	}
 	d.mu.Unlock()
 	if n := len(sorted); n > 0 {
 		slices.Sort(sorted)

@@ -30,7 +30,7 @@ func TestDiskMeasuresWrites(t *testing.T) {
 		if i >= writesKept {
 			took = time.Duration(i-writesKept+1) * time.Millisecond
 		}
-		d.wrote(took)
+		d.wrote(took, 0)
 	}
 	s := d.Status()
 	if s.Writes != 2*writesKept || s.P50 != 512*time.Millisecond || s.P99 != 1013*time.Millisecond || s.Max != 1024*time.Millisecond {

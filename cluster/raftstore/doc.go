@@ -39,7 +39,7 @@
 //
 //   - #248: a node that writes a snapshot while a newer one is installed takes its own for the
 //     newest. It could vote for a candidate that lacks committed entries. Its own is refused (agree.go).
-//   - #503: a leader whose disk hangs goes on leading. A write of the log that takes longer than 5 s
+//   - #503: a leader whose disk hangs goes on leading. A write of the log that stalls for 5 s
 //     ends the process, which may start again (log.go).
 //   - #612: pipelined replication can wedge a follower. One append is in flight for each follower
 //     (the transport in package cluster).
@@ -54,6 +54,9 @@
 //     log is thrown away (agree.go).
 //   - Replication to a follower backs off for up to 10 s, even after it is back (replicate.go of
 //     package transport).
+//   - An election takes four writes of term and vote in a row, against a fixed timer (deferred.go, and
+//     ballot.go of package transport).
+//   - A node neither votes nor appends while it replays its log (replay.go of package transport).
 //   - A leader writes its own log before it replicates (writebehind.go), and a follower always waits
 //     for its timer before an election (early.go of package transport).
 //

@@ -30,7 +30,12 @@ func (s *failStop) StoreLogs(logs []*raft.Log) error {
 		err = s.LogStore.StoreLogs(logs)
 	}
 	done()
-	s.disk.wrote(time.Since(began))
+	s.disk.stepped()
+	size := 0
+	for _, log := range logs {
+		size += len(log.Data)
+	}
+	s.disk.wrote(time.Since(began), size)
 	if err != nil {
 		err = s.disk.broken("a write to the log", err)
 		s.fatal(err)
@@ -42,6 +47,7 @@ func (s *failStop) DeleteRange(lowest, highest uint64) error {
 	done := s.watch("truncating the log")
 	err := s.LogStore.DeleteRange(lowest, highest)
 	done()
+	s.disk.stepped()
 	if err != nil {
 		err = s.disk.broken("truncating the log", err)
 		s.fatal(err)
@@ -57,7 +63,7 @@ func (s *failStop) IsMonotonic() bool {
 
 // watch a write that starts now; the caller calls done when it is over.
 func (s *failStop) watch(what string) (done func()) {
-	return diskio.Watch(s.stall, func() {
+	return diskio.WatchSteps(s.stall, s.disk.steps.Load, func() {
 		s.fatal(&fault.RestartError{Err: fmt.Errorf("%s did not complete within %v: the disk is unresponsive", what, s.stall)})
 	})
 }

@@ -28,7 +28,7 @@ func (b *brokenLog) DeleteRange(uint64, uint64) error { return b.StoreLogs(nil) 
 func TestStalledTruncation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reason error
-		s := &failStop{LogStore: &brokenLog{hang: 6 * time.Second}, stall: 5 * time.Second, fatal: func(err error) { reason = err }}
+		s := &failStop{disk: &Disk{}, LogStore: &brokenLog{hang: 6 * time.Second}, stall: 5 * time.Second, fatal: func(err error) { reason = err }}
 		if err := s.DeleteRange(1, 2); err != nil || reason == nil || !strings.Contains(reason.Error(), "truncating the log did not complete") {
 			t.Errorf("DeleteRange returned %v, and the node stopped because of %v", err, reason)
 		}

@@ -63,9 +63,16 @@ func (s *segmentFiles) Create(dir, name string, size uint64) (types.WritableFile
 	return s.OpenWriter(dir, name)
 }
 
+// Delete implements types.VFS.
+func (s *segmentFiles) Delete(dir, name string) error {
+	defer s.disk.stepped()
+	return s.FS.Delete(dir, name)
+}
+
 // createSegment makes sure that a segment durably exists at its full size. It preallocates the file
 // if the disk has space for all of it. Otherwise the log can still use the space that is left.
 func createSegment(path string, size uint32, disk *Disk) error {
+	defer disk.stepped()
 	return disk.withReserve(func() error {
 		file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 		if err != nil {
@@ -171,4 +178,7 @@ func (f *segmentFile) writeInSteps(data []byte, offset int64) (written int, err 
 }
 
 // Sync makes all writes durable. The name of the file is durable since createSegment.
-func (f *segmentFile) Sync() error { return syncData(f.File) }
+func (f *segmentFile) Sync() error {
+	defer f.disk.stepped()
+	return syncData(f.File)
+}

@@ -58,9 +58,17 @@ func creationWasInterrupted(dir string) bool {
 	return err == nil && len(data) <= 4*os.Getpagesize() && len(trimZeros(data[:min(8, len(data))])) == 0
 }
 
-// Set stops the node if the write fails: raft would panic or ignore the error.
 func (s *stableStore) Set(key, value []byte) error {
-	err := s.set(key, value)
+	return s.SetAll(map[string][]byte{string(key): value})
+}
+
+// SetAll stores values atomically. It stops the node if the write fails: raft would panic or ignore
+// the error.
+func (s *stableStore) SetAll(values map[string][]byte) error {
+	if s.has(values) { // Raft repeats its term at every start.
+		return nil
+	}
+	err := s.setAll(values)
 	if err != nil {
 		err = s.disk.broken("a write of the term or vote", err)
 		s.fatal(err)
@@ -92,19 +100,17 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 // cache, and adds the checksum to a file that an older version wrote. If the log may
 // have lost writes, that is recorded before opening the log erases the evidence.
 func (s *stableStore) begin(hasState, mayHaveLostWrites bool) error {
+	changes := map[string][]byte{string(keyClosedAt): nil}
+	term, _ := s.get(keyCurrentTerm)
 	// Bootstrapping writes term 1 and then the first entry. After a crash between the two, raft would
 	// never bootstrap again. Nobody votes in term 1, so it is safe to forget.
-	if term, _ := s.get(keyCurrentTerm); !hasState && numberIn(term) == 1 {
-		if err := s.set(keyCurrentTerm, nil); err != nil {
-			return err
-		}
+	if !hasState && numberIn(term) == 1 {
+		changes[string(keyCurrentTerm)] = nil
 	}
-	if term, _ := s.get(keyCurrentTerm); mayHaveLostWrites && numberIn(term) > 1 { // Term 1 has no leader.
-		if err := s.set(keyDiscardedIn, term); err != nil {
-			return err
-		}
+	if mayHaveLostWrites && numberIn(term) > 1 { // Term 1 has no leader.
+		changes[string(keyDiscardedIn)] = term
 	}
-	return s.set(keyClosedAt, nil)
+	return s.setAll(changes)
 }
 
 // noteApplied raises the applied index. It never falls, although the state starts from the

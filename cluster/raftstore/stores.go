@@ -181,9 +181,9 @@ func (f closerFunc) Close() error { return f() }
 
 // layer puts what this package adds between raft and the stores.
 func (s *Stores) layer(log raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore) {
-	behind := newWriteBehind(log)
-	s.closers = append(s.closers, behind)
-	s.Log, s.Stable = &Log{LogStore: newLogCache(behind), behind: behind, stable: stable}, &voteStore{StableStore: stable}
+	behind, deferred := newWriteBehind(log), newDeferredStore(stable)
+	s.closers = append(s.closers, behind, deferred)
+	s.Log, s.Stable = &Log{LogStore: newLogCache(behind), behind: behind, stable: deferred}, &voteStore{StableStore: deferred}
 	s.Snapshots = &Snapshots{SnapshotStore: snapshots, log: s.Log, damage: s.damage}
 }
 

@@ -76,7 +76,8 @@ type table struct {
 	buckets []string
 	disk    *Disk
 
-	mu sync.Mutex
+	// Changing records takes both locks, so that a read never waits for the disk.
+	mu, reading sync.Mutex
 	records
 }
 
@@ -98,31 +99,56 @@ func openTable(path string, disk *Disk, buckets ...string) (t *table, err error)
 }
 
 func (t *table) get(key []byte) ([]byte, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.reading.Lock()
+	defer t.reading.Unlock()
 	value, ok := t.values[string(key)]
 	return bytes.Clone(value), ok
 }
 
-// set durably stores a value; nil deletes the key.
-//
-// It commits twice. If its newer meta page is corrupt, bbolt silently uses the previous transaction,
-// so that one must have the value too.
-func (t *table) set(key []byte, value []byte) error {
-	if err := t.setOnce(key, value); err != nil {
-		return err
+// has reports whether the table already has all of these values.
+func (t *table) has(values map[string][]byte) bool {
+	for key, value := range values {
+		if stored, ok := t.get([]byte(key)); !ok || !bytes.Equal(stored, value) {
+			return false
+		}
 	}
-	return t.setOnce(key, value)
+	return true
 }
 
-// setOnce is set for a value that may be lost, or that the previous transaction already has.
-func (t *table) setOnce(key []byte, value []byte) (err error) {
-	defer blame(t.db.Path(), &err)()
+// set durably stores a value; nil deletes the key.
+func (t *table) set(key []byte, value []byte) error {
+	return t.setAll(map[string][]byte{string(key): value})
+}
+
+// setAll is set for several values at once.
+//
+// It commits twice. If its newer meta page is corrupt, bbolt silently uses the previous transaction,
+// so that one must have the values too.
+func (t *table) setAll(changes map[string][]byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if err := t.commit(changes); err != nil {
+		return err
+	}
+	return t.commit(nil)
+}
+
+// setOnce is set for a value that may be lost.
+func (t *table) setOnce(key []byte, value []byte) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.commit(map[string][]byte{string(key): value})
+}
+
+// commit writes one transaction. The caller holds mu.
+func (t *table) commit(changes map[string][]byte) (err error) {
+	defer blame(t.db.Path(), &err)()
+	defer t.disk.stepped()
 	values := maps.Clone(t.values)
-	if delete(values, string(key)); value != nil {
-		values[string(key)] = bytes.Clone(value)
+	for key, value := range changes {
+		if delete(values, key); value != nil {
+			values[key] = bytes.Clone(value)
+		}
 	}
 	// A failed transaction on corrupt pages makes bbolt panic in a goroutine of its own.
 	found, err := walkBolt(t.db.Path(), anyKey)
@@ -133,6 +159,8 @@ func (t *table) setOnce(key []byte, value []byte) (err error) {
 		return t.db.Update(func(tx *bbolt.Tx) error { return t.write(tx, values) })
 	})
 	if err == nil {
+		t.reading.Lock()
+		defer t.reading.Unlock()
 		t.values, t.txID = values, found+1
 	}
 	return err

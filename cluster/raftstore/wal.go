@@ -200,6 +200,7 @@ func (f *verifyingFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWrite
 		return nil, errors.Join(&DamageError{Path: reader.file.Name(), Cause: err}, w.Close())
 	}
 	markEnd(reader.file.Name(), reader.contents.Load().End)
+	f.disk.stepped()
 	return w, nil
 }
 

@@ -18,10 +18,16 @@ const (
 // Watch calls stalled, on another goroutine, unless done is called before the process has run for
 // limit.
 func Watch(limit time.Duration, stalled func()) (done func()) {
+	return WatchSteps(limit, func() uint64 { return 0 }, stalled)
+}
+
+// WatchSteps is Watch for a write of several steps. The limit starts again whenever steps changes.
+func WatchSteps(limit time.Duration, steps func() uint64, stalled func()) (done func()) {
 	var (
 		mu     sync.Mutex
 		over   bool
 		checks int
+		seen   = steps()
 		timer  *time.Timer
 	)
 	mu.Lock()
@@ -31,6 +37,9 @@ func Watch(limit time.Duration, stalled func()) (done func()) {
 		defer mu.Unlock()
 		if over {
 			return
+		}
+		if now := steps(); now != seen {
+			seen, checks = now, -1
 		}
 		if checks++; checks < stallChecks {
 			timer.Reset(limit / stallChecks)

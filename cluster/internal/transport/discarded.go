@@ -20,12 +20,14 @@ import (
 //   - The log ends in a later term than the node had reached. The leader of that term had them.
 //   - All other voters have reported where their logs end, and none is newer. A committed entry is
 //     on at least one of them.
+//   - The leader of that term, or of a later one, has run ever since, and its log is not newer. It had
+//     every committed entry of those terms, and Raft never truncates one.
 //
 // Raft's own messages are the reports, so nodes of older versions take part: a request for a vote
-// or pre-vote names the sender's last entry, and a granted one shows that the sender's log is not
+// or pre-vote names the sender's last entry, and a granted pre-vote shows that the sender's log is not
 // newer than this node's. Without a leader, every voter asks within an election timeout.
 //
-// The restriction ends when this node's own log meets either condition, when it has all of a
+// The restriction ends when this node's own log meets one of these conditions, when it has all of a
 // leader's log, or after DiscardedWait. Without that limit, a torn write and one lost voter would
 // stop the cluster until an operator stepped in.
 
@@ -51,6 +53,8 @@ type discarded struct {
 	waiting  time.Time // since when; zero: no election was held up
 	reported map[raft.ServerID]bool
 	newest   logEnd // of the reported logs
+	vouched  bool   // a former leader with all lost entries is among them
+	clearing sync.WaitGroup
 }
 
 // newDiscarded returns nil if the log is complete.
@@ -77,9 +81,9 @@ func (t *Transport) mayVoteFor(candidate raft.ServerID, term uint64, log logEnd)
 	return d.allows(r, log)
 }
 
-// CountVote records that a voter has granted this node's request for a vote or pre-vote, and reports
+// CountPreVote records that a voter has granted this node's request for a pre-vote, and reports
 // whether Raft may count it.
-func (t *Transport) CountVote(voter raft.ServerID) bool {
+func (t *Transport) CountPreVote(voter raft.ServerID) bool {
 	d, r := t.discarded, t.raft.Load()
 	if d == nil || r == nil {
 		return d == nil
@@ -88,6 +92,31 @@ func (t *Transport) CountVote(voter raft.ServerID) bool {
 	defer d.mu.Unlock()
 	d.report(r, voter, logEnd{})
 	return d.allows(r, logEndOf(r))
+}
+
+// mayLead reports whether this node may support its own candidacy.
+func (t *Transport) mayLead() bool {
+	d, r := t.discarded, t.raft.Load()
+	if d == nil || r == nil {
+		return d == nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.allows(r, logEndOf(r))
+}
+
+// askFormerLeader finds out whether a voter's log alone proves what this node may have lost.
+func (t *Transport) askFormerLeader(voter raft.Server) {
+	if t.VoteRestriction() == "" {
+		return
+	}
+	d := t.discarded
+	if other, err := t.describe(voter); err == nil && other.Led >= d.term {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.report(t.raft.Load(), voter.ID, other.Log)
+		d.vouched = true
+	}
 }
 
 // VoteRestriction explains why this node may refuse to elect a leader. It is empty if it has no
@@ -125,9 +154,14 @@ func (d *discarded) allReported(r *raft.Raft) bool {
 	})
 }
 
+// covers reports whether the reports prove that a log has every committed entry that this node lost.
+func (d *discarded) covers(r *raft.Raft, log logEnd) bool {
+	return (d.vouched || d.allReported(r)) && log.compare(d.newest) >= 0
+}
+
 // allows reports whether this node may help to elect a log.
 func (d *discarded) allows(r *raft.Raft, log logEnd) bool {
-	if !d.applies(r) || log.Term > d.term || d.allReported(r) && log.compare(d.newest) >= 0 {
+	if !d.applies(r) || log.Term > d.term || d.covers(r, log) {
 		return true
 	}
 	if _, leader := r.LeaderWithID(); leader == "" && d.waiting.IsZero() {
@@ -146,7 +180,7 @@ func (d *discarded) applies(r *raft.Raft) bool {
 	switch own := logEndOf(r); {
 	case own.Term > d.term:
 		d.end(hclog.Info, "it has the log of a later leader")
-	case d.allReported(r) && own.compare(d.newest) >= 0:
+	case d.covers(r, own):
 		d.end(hclog.Info, "no other voter has a newer log")
 	case !d.waiting.IsZero() && time.Since(d.waiting) >= DiscardedWait:
 		d.end(hclog.Warn, "the wait has timed out; if the discarded write was complete and only an absent voter has it, its entries are lost")
@@ -155,7 +189,9 @@ func (d *discarded) applies(r *raft.Raft) bool {
 }
 
 func (d *discarded) end(level hclog.Level, reason string) {
-	if !d.ended && !d.closed && d.log.ClearDiscarded() == nil { // An error stops the node.
+	if !d.ended && !d.closed {
+		// A slow write would hold up heartbeats. A crash before it only renews the restriction.
+		d.clearing.Go(func() { _ = d.log.ClearDiscarded() }) // An error stops the node.
 		d.ended = true
 		d.logger.Log(level, "this node's vote is no longer restricted", "reason", reason)
 	}
@@ -179,7 +215,8 @@ func (d *discarded) caughtUp() {
 func (d *discarded) close() {
 	if d != nil {
 		d.mu.Lock()
-		defer d.mu.Unlock()
 		d.closed = true
+		d.mu.Unlock()
+		d.clearing.Wait()
 	}
 }

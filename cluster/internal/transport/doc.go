@@ -5,6 +5,8 @@
 //	transport.go   raft.Transport on top of the port; tracks how far each follower's log reaches
 //	requests.go    corrects the Raft library's departures from the Raft paper
 //	votes.go       lets a voter that missed a membership change vote for the new member
+//	ballot.go      lets an election last as long as slow disks need
+//	replay.go      keeps a node that replays its log responsive, and lets another lead
 //	discarded.go   keeps a node that discarded a write from electing a log that lacks it
 //	early.go       starts an election at once when the leader's process has died
 //	witness.go     asks the other voters whether they see the same

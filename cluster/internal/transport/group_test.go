@@ -35,6 +35,8 @@ type member struct {
 	ineligible atomic.Bool
 	readers    atomic.Bool
 	writeTime  atomic.Int64 // nanoseconds
+	applyTime  atomic.Int64 // nanoseconds for each entry
+	applied    atomic.Uint64
 	store      *raft.InmemStore
 
 	*raft.Raft
@@ -50,6 +52,17 @@ type slowStore struct {
 func (s slowStore) StoreLogs(logs []*raft.Log) error {
 	time.Sleep(time.Duration(s.writeTime.Load()))
 	return s.InmemStore.StoreLogs(logs)
+}
+
+type slowMachine struct {
+	raft.FSM
+	of *member
+}
+
+func (s slowMachine) Apply(entry *raft.Log) any {
+	time.Sleep(time.Duration(s.of.applyTime.Load()))
+	s.of.applied.Store(entry.Index)
+	return s.FSM.Apply(entry)
 }
 
 // inGroup runs a test on n voters that have elected a leader.
@@ -92,11 +105,12 @@ func (g *group) add() *member {
 }
 
 func (g *group) start(m *member) {
+	m.applied.Store(0)
 	listener := newHanded(address(m.server().Address))
 	wire, err := Open(Config{
 		Listener: listener, Logger: hclog.NewNullLogger(), Eligible: func() bool { return !m.ineligible.Load() },
-		HasReaders: m.readers.Load,
-		Dial:       func(to string, _ time.Duration) (net.Conn, error) { return g.dial(m.name, to[:len(to)-2]) },
+		HasReaders: m.readers.Load, Applied: m.applied.Load,
+		Dial: func(to string, _ time.Duration) (net.Conn, error) { return g.dial(m.name, to[:len(to)-2]) },
 		Self: &Self{
 			ID: m.name, ClusterID: func() string { return "" }, Fresh: func() bool { return false }, Receive: func(Hello) *StrangerError { return nil },
 		},
@@ -108,7 +122,7 @@ func (g *group) start(m *member) {
 	c.LocalID, c.Logger, c.CommitTimeout, c.ShutdownOnRemove = m.server().ID, hclog.NewNullLogger(), CommitRepeat, false
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = electionTimeout, electionTimeout, electionTimeout
 	c.MaxAppendEntries = MaxAppendEntries
-	if m.Raft, err = raft.NewRaft(c, &raft.MockFSM{}, slowStore{m.store, &m.writeTime}, m.store, raft.NewInmemSnapshotStore(), wire); err != nil {
+	if m.Raft, err = raft.NewRaft(c, slowMachine{&raft.MockFSM{}, m}, slowStore{m.store, &m.writeTime}, m.store, raft.NewInmemSnapshotStore(), wire); err != nil {
 		g.t.Fatal(err)
 	}
 	wire.Started(m.Raft)

@@ -17,6 +17,8 @@ import (
 const (
 	// MaxAppendEntries is Raft's limit of entries in one request. An entry is a batch of up to 256 KiB.
 	MaxAppendEntries = 16
+	// A request of small entries is filled up to these limits: see fill.
+	filledEntries, filledBytes = 4096, 4 << 20
 	// leadingPoll is how often a waiting request checks that it is still wanted.
 	leadingPoll = 100 * time.Millisecond
 	// The pause after a follower failed to store entries doubles from the first value to the last.
@@ -79,11 +81,15 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	}
 	t.endHandling(id)
 	t.setBehind(id, request.Term, true)
+	more := t.fill(id, request)
 	for {
 		err := t.appendOnce(id, target, request, answer)
 		if err == nil {
-			t.setBehind(id, request.Term, !answer.Success || len(request.Entries) == MaxAppendEntries)
+			t.setBehind(id, request.Term, !answer.Success || more)
 			t.paceRejections(id, request, answer)
+			if answer.Success {
+				t.yieldIfReplaying(raft.Server{ID: id, Address: target}, request)
+			}
 			if answer.Success || answer.Term > request.Term {
 				t.beginHandling(id)
 			}
@@ -95,6 +101,34 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 			return err
 		}
 	}
+}
+
+// fill adds entries to a request that has reached Raft's limit, and reports whether even more may
+// follow. A follower needs one fsync for each request, so on a slow disk it would otherwise fall
+// minutes behind. Raft takes the follower's new position from the request.
+func (t *Transport) fill(id raft.ServerID, request *raft.AppendEntriesRequest) (more bool) {
+	r, entries, size := t.raft.Load(), request.Entries, 0
+	if len(entries) < MaxAppendEntries {
+		return false
+	}
+	if r == nil || t.log == nil || t.Contact(id).LastIndex != request.PrevLogEntry { // It may be rejected.
+		return true
+	}
+	for _, entry := range entries {
+		size += len(entry.Data)
+	}
+	next, last := entries[len(entries)-1].Index+1, r.LastIndex()
+	for ; next <= last && len(entries) < filledEntries && size < filledBytes; next++ {
+		entry := new(raft.Log)
+		if t.log.GetLog(next, entry) != nil || entry.Type == raft.LogConfiguration { // See awaitVoteLoss.
+			break
+		}
+		entries, size = append(entries, entry), size+len(entry.Data)
+	}
+	if t.leads(request.Term) { // so no other leader has replaced any of them
+		request.Entries = entries
+	}
+	return next <= last
 }
 
 func (t *Transport) heartbeat(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {

@@ -26,6 +26,9 @@ var ErrVoteLoss = errors.New("cluster: the configuration that demotes this node 
 
 // Correct a request before it is sent to node id.
 func (t *Transport) Correct(id raft.ServerID, request *raft.AppendEntriesRequest) error {
+	if err := t.log.SyncVote(); err != nil { // The only voter wins without counting a vote.
+		return err
+	}
 	if err := awaitVoteLoss(t.raft.Load(), id, request); err != nil {
 		return err
 	}
@@ -78,6 +81,8 @@ func (t *Transport) Consumer() <-chan raft.RPC {
 // nothing: raft answers one before it takes the next. So no snapshot is installed between the
 // correction of a request and its answer.
 func (t *Transport) receive() {
+	now := make(chan struct{})
+	close(now)
 	for {
 		if len(t.later) > 0 {
 			rpc := t.later[0]
@@ -85,9 +90,14 @@ func (t *Transport) receive() {
 			t.handle(rpc)
 			continue
 		}
+		var again <-chan struct{}
+		if t.replayNext() || len(t.later) > 0 {
+			again = now
+		}
 		select {
+		case <-again:
 		case rpc := <-t.requests:
-			t.handle(rpc)
+			t.later = append(t.later, rpc)
 		case of := <-t.early.start:
 			t.startElection(of)
 		case <-t.closing:
@@ -102,10 +112,13 @@ func (t *Transport) handle(rpc raft.RPC) {
 		return
 	}
 	var reachesEnd bool
+	var commit uint64
 	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		reachesEnd = t.discarded.reachesEnd(request)
 		boundCommit(request)
+		commit = request.LeaderCommitIndex
+		t.limitCommit(request)
 		if applied, now := t.progress(); request.Term >= now {
 			if err := t.log.TrimCovered(request, applied); err != nil {
 				rpc.Respond(nil, err)
@@ -120,7 +133,7 @@ func (t *Transport) handle(rpc raft.RPC) {
 		}
 	case *raft.RequestPreVoteRequest:
 		log := logEnd{request.LastLogTerm, request.LastLogIndex}
-		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) {
+		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) || t.Voting() {
 			_, term := t.progress()
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: term}, nil)
 			return
@@ -129,7 +142,7 @@ func (t *Transport) handle(rpc raft.RPC) {
 		t.admitCandidate(&request.RPCHeader, log)
 	case *raft.RequestVoteRequest:
 		log := logEnd{request.LastLogTerm, request.LastLogIndex}
-		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) {
+		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) || t.isOutdated(request.Term, log) {
 			_, term := t.progress()
 			rpc.Respond(&raft.RequestVoteResponse{Term: term}, nil)
 			return
@@ -146,9 +159,14 @@ func (t *Transport) handle(rpc raft.RPC) {
 	if r, ok := t.ask(rpc.Command, rpc.Reader); ok {
 		if answer, _ := r.Response.(*raft.AppendEntriesResponse); answer != nil && answer.Success {
 			t.markReaders(answer)
+			t.replay.accepted(rpc.Command.(*raft.AppendEntriesRequest), commit)
 			if reachesEnd {
 				t.discarded.caughtUp()
 			}
+		}
+		if answer, _ := r.Response.(*raft.RequestVoteResponse); answer != nil && answer.Granted {
+			t.grantVote(rpc, answer)
+			return
 		}
 		rpc.RespChan <- r // It has room for one.
 	}
@@ -198,6 +216,7 @@ func (t *Transport) answerHeartbeat(rpc raft.RPC, busy any) bool {
 	if _, now := t.progress(); request.Term != term || now != term || !bytes.Equal(request.ID, leader) {
 		return false
 	}
+	t.replay.heard = time.Now()
 	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: request.ProtocolVersion}, Term: term, Success: true}, nil)
 	return true
 }

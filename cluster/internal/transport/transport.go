@@ -54,6 +54,11 @@ type Transport struct {
 	heartbeats heartbeats
 	replicas   replicas
 	early      earlyElections
+	ballot     ballot
+	replay     replay
+	yielding   yielding
+	led        atomic.Uint64 // the last term in which this process sent entries
+	applied    func() uint64
 	hasReaders func() bool
 	discarded  *discarded // nil: the log is known to be complete
 
@@ -91,6 +96,8 @@ type Config struct {
 	Logger hclog.Logger
 	// Eligible reports whether this node's disk and clock allow it to lead; nil: they do.
 	Eligible func() bool
+	// Applied returns the last index in this node's state; nil: it is never far behind.
+	Applied func() uint64
 	// HasReaders reports whether clients are waiting for output at this node; nil: they never are.
 	HasReaders func() bool
 	// Listener and Dial replace TCP, for simulations.
@@ -136,10 +143,11 @@ func Open(c Config) (*Transport, error) {
 		}),
 		silences: silences{log: c.Logger},
 		reached:  make(map[raft.ServerID]Contact),
-		logger:   c.Logger, hasReaders: c.HasReaders,
+		logger:   c.Logger, hasReaders: c.HasReaders, applied: c.Applied,
 		replicas: replicas{of: make(map[raft.ServerID]*replica)},
 		early:    earlyElections{eligible: c.Eligible, start: make(chan tenure)},
 	}
+	c.Log.DeferVotes()
 	layer.answered = func(id raft.ServerID) time.Time { return t.Contact(id).Answered }
 	t.requests = t.NetworkTransport.Consumer()
 	t.commits = commits{
@@ -157,8 +165,9 @@ func Open(c Config) (*Transport, error) {
 }
 
 // Detached returns a transport without a network, for simulations. Only Correct, CountVote,
-// Consumer and Started may be called. It passes requests on to raft until closing is closed.
+// CountPreVote, Consumer and Started may be called. It passes requests on to raft until closing is closed.
 func Detached(self raft.ServerID, requests <-chan raft.RPC, closing chan struct{}, log *raftstore.Log, fatal func(error)) *Transport {
+	log.DeferVotes()
 	return &Transport{
 		stream: &stream{}, log: log, requests: requests, received: make(chan raft.RPC), closing: closing, fatal: fatal,
 		discarded: newDiscarded(self, log, hclog.NewNullLogger()),
@@ -192,6 +201,9 @@ func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, requ
 	}
 	if err := t.Correct(id, request); err != nil {
 		return err
+	}
+	if len(request.Entries) > 0 {
+		t.led.Store(request.Term)
 	}
 	asked := time.Now()
 	if err := t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.AppendEntries(id, at, request, answer) })); err != nil {
@@ -261,27 +273,6 @@ func (t *Transport) heard(id raft.ServerID) {
 }
 
 // The methods of raft's transport that name a node look for it first.
-
-func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
-	at, err := t.where(id, target)
-	if err != nil {
-		return err
-	}
-	err = t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestVote(id, at, request, answer) }))
-	answer.Granted = err == nil && answer.Granted && t.CountVote(id)
-	return err
-}
-
-// RequestPreVote makes the transport one that raft asks for its vote before the vote.
-func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
-	at, err := t.where(id, target)
-	if err != nil {
-		return err
-	}
-	err = t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestPreVote(id, at, request, answer) }))
-	answer.Granted = err == nil && answer.Granted && t.CountVote(id)
-	return err
-}
 
 // TimeoutNow hands leadership over.
 func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, request *raft.TimeoutNowRequest, answer *raft.TimeoutNowResponse) error {

@@ -78,6 +78,14 @@ func (t *Transport) nameCandidate(candidate *raft.RPCHeader) {
 	}
 }
 
+// isOutdated reports whether a candidate in this node's term has an older log. Raft repeats a vote
+// without comparing logs, but a candidate that crashed before it stored its term can stand in that
+// term again, with another log.
+func (t *Transport) isOutdated(term uint64, log logEnd) bool {
+	r := t.raft.Load()
+	return r != nil && term == r.CurrentTerm() && log.compare(logEndOf(r)) < 0
+}
+
 // forgetLostLeader lets a candidate vote again after its leader has gone. Raft remains a candidate when
 // the leader of its term sends it a snapshot, or anything during a leadership transfer, but records
 // that leader. Only a follower's timer clears the record, so it would refuse all votes from then on.

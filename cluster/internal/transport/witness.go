@@ -14,11 +14,13 @@ import (
 
 // The witness service answers one question per connection: is this leader gone? The question is a
 // tenure and the answer a report, both in JSON. A node of an older version closes the connection,
-// which counts as no.
+// which counts as no. A node that is asked about itself also describes its own state.
 
 const (
 	// questionTimeout bounds one question, including the connection.
 	questionTimeout = 200 * time.Millisecond
+	// describeTimeout replaces it where no timer would soon decide instead.
+	describeTimeout = time.Second
 	// witnessGrace is how far apart two voters may be in noticing the same death.
 	witnessGrace = 20 * time.Millisecond
 )
@@ -26,9 +28,13 @@ const (
 // report is what one node has observed of a leader.
 type report struct {
 	Gone bool
-	// Log and Eligible describe the reporting node. They are set only with Gone.
+	// Log and Eligible describe the reporting node. They are set with Gone.
 	Log      logEnd
 	Eligible bool
+	// A node that describes itself sets Log, the last term that its process has led, and whether it
+	// has applied nearly all of its log.
+	Led   uint64
+	Ready bool
 
 	id raft.ServerID
 }
@@ -39,6 +45,7 @@ func (t *Transport) observe(of tenure) report {
 	r, own := t.raft.Load(), report{id: t.ownID()}
 	if own.id == of.Leader {
 		own.Gone = r.State() == raft.Follower && r.CurrentTerm() == of.Term
+		own.Led, own.Log, own.Ready = t.led.Load(), logEndOf(r), !t.Replaying()
 		return own
 	}
 	if !t.isOrphaned(of) {
@@ -51,7 +58,7 @@ func (t *Transport) observe(of tenure) report {
 		}
 	}
 	if own.Gone {
-		own.Log, own.Eligible = logEndOf(r), t.early.eligible == nil || t.early.eligible()
+		own.Log, own.Eligible = logEndOf(r), !t.Replaying() && (t.early.eligible == nil || t.early.eligible())
 	}
 	return own
 }
@@ -93,14 +100,23 @@ func (t *Transport) poll(of tenure, own report) (agreeing []report, quorum int) 
 	return agreeing, quorum
 }
 
+// describe asks a node about itself.
+func (t *Transport) describe(server raft.Server) (report, error) {
+	return t.questionWithin(server, tenure{Leader: server.ID}, describeTimeout)
+}
+
 func (t *Transport) question(server raft.Server, of tenure) (report, error) {
+	return t.questionWithin(server, of, questionTimeout)
+}
+
+func (t *Transport) questionWithin(server raft.Server, of tenure, limit time.Duration) (report, error) {
 	at, err := t.where(server.ID, server.Address)
 	if err != nil {
 		return report{}, err
 	}
 	_, address, _ := strings.Cut(string(at), idMark)
-	deadline := time.Now().Add(questionTimeout)
-	conn, err := t.DialNode(serviceWitness, string(server.ID), address, questionTimeout)
+	deadline := time.Now().Add(limit)
+	conn, err := t.DialNode(serviceWitness, string(server.ID), address, limit)
 	if err != nil {
 		return report{}, err
 	}
@@ -129,7 +145,7 @@ func (t *Transport) serveWitness() {
 
 func (t *Transport) answerQuestion(conn net.Conn) {
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(questionTimeout))
+	_ = conn.SetDeadline(time.Now().Add(describeTimeout))
 	var of tenure
 	if json.NewDecoder(io.LimitReader(conn, maxHandshake)).Decode(&of) != nil || t.raft.Load() == nil {
 		return
