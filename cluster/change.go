@@ -141,7 +141,8 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 
 // nextLeader waits until another node leads.
 func (n *Node) nextLeader(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, successorWait)
+	wait := successorWait + writesPerPause*n.slowestWrite()
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	look := time.NewTicker(leaderLook)
 	defer look.Stop()
@@ -152,7 +153,7 @@ func (n *Node) nextLeader(ctx context.Context) (string, error) {
 		select {
 		case <-look.C:
 		case <-ctx.Done():
-			return "", &TransferError{Why: fmt.Sprintf("this node stepped down, but no new leader is known after %v", successorWait)}
+			return "", &TransferError{Why: fmt.Sprintf("this node stepped down, but no new leader is known after %v", wait.Round(time.Second))}
 		}
 	}
 }

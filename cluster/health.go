@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
@@ -42,6 +43,8 @@ type Neighbour struct {
 	AppliedIndex uint64
 	// Stopping: it is shutting down.
 	Stopping bool
+	// WriteTime is how long a write of its log currently takes; 0: unknown.
+	WriteTime time.Duration
 }
 
 // health is what this node knows of its own fitness, and what the others said. The zero value knows nothing.
@@ -52,6 +55,10 @@ type health struct {
 
 	clock clockJudgement
 	disk  string // why the disk keeps this node from leading; empty: it does not
+
+	writes raftstore.RecentWrites
+	// The looks in a row at which the disk was slow, and at which a majority was also much faster.
+	slow, outpaced int
 
 	corruptSince time.Time // when retireIfCorrupt first had a cause
 
@@ -173,6 +180,7 @@ func (n *Node) judge() {
 	n.health.keepOnly(servers)
 	n.health.judgeClock(n.id, servers)
 	n.health.mu.Unlock()
+	n.judgeWrites(servers)
 	switch now := n.NotLeading(); {
 	case now != "" && before == "":
 		n.log.Warn("this node is not eligible to be the leader", "reason", now)
@@ -204,7 +212,7 @@ func (h *health) keepOnly(servers []raft.Server) {
 	}
 }
 
-// heir is the voter to give the leadership to: one that answers and that nothing keeps from leading, of these the one with most of the log.
+// heir is the voter to give the leadership to: one that answers and that nothing keeps from leading, of these one whose disk is not slow, with most of the log.
 // For the sake of the clock alone one will do whose clock is right. During a shortage, so will one
 // that is below its low-water mark but can still accept jobs.
 func (n *Node) heir(forClock bool) (raft.Server, bool) {
@@ -214,6 +222,7 @@ func (n *Node) heir(forClock bool) (raft.Server, bool) {
 	var best raft.Server
 	var found, fit bool
 	var most uint64
+	var fastest time.Duration
 	for _, server := range servers {
 		h, known := n.health.heard[string(server.ID)]
 		if string(server.ID) == n.id || !isVoter(server) || !known || n.health.missed[string(server.ID)] > 0 || time.Since(h.at) > heardAge || !n.health.clockFits(h) {
@@ -222,9 +231,9 @@ func (n *Node) heir(forClock bool) (raft.Server, bool) {
 		if h.NotLeading && !forClock && (!n.health.hasLastingShortage() || !n.health.hasSpace(h.ID)) {
 			continue
 		}
-		has := n.wire.Contact(server.ID).LastIndex
-		if better := !h.NotLeading && !fit; !found || better || h.NotLeading != fit && has > most {
-			best, found, fit, most = server, true, !h.NotLeading, has
+		has, write := n.wire.Contact(server.ID).LastIndex, max(h.WriteTime, slowWrite/fasterBy)
+		if better := !h.NotLeading && !fit; !found || better || h.NotLeading != fit && cmp.Or(cmp.Compare(fastest, write), cmp.Compare(has, most)) > 0 {
+			best, found, fit, most, fastest = server, true, !h.NotLeading, has, write
 		}
 	}
 	return best, found

@@ -62,6 +62,9 @@ func (n *Node) LeaderInside() (raftAddress string, serves bool) {
 	if id == "" || string(id) == n.id {
 		return "", false
 	}
+	if n.clusterID() != "" { // A cluster with an ID has no older node, whatever a replayed state says.
+		return string(at), true
+	}
 	n.View(func(m *fsm.Machine) {
 		leader := nodeOf(m.Nodes(), string(id))
 		// The state of a node that reads its log, or of a cluster that was just formed, may not know the leader yet.

@@ -73,6 +73,10 @@ func (n *Node) CertificatesNeedKey(m *fsm.Machine) bool {
 	return n.strictCertificates.Load() || m.CertificatesNeedKey()
 }
 
+// KeysAreCurrent reports whether this node's keys and auth mode are recent enough for a final refusal.
+// Without a leader, it may be cut off from a majority that has changed them.
+func (n *Node) KeysAreCurrent() bool { return n.authKnown.Load() && n.CaughtUp() && n.leaderID() != "" }
+
 // strictFile is in the data directory while callers need a key. It has strictCertificatesLine
 // while callers with a certificate do too.
 const (
@@ -107,6 +111,7 @@ func (n *Node) noteStrict() {
 	defer n.WatchKeys(func() { poke(changed) })()
 	noted := strictText(n.strict.Swap(false), n.strictCertificates.Swap(false))
 	n.machine.keyWatches.tell(nil, false)
+	n.authKnown.Store(true)
 	for {
 		select {
 		case <-changed:

@@ -317,6 +317,16 @@ func (n *Node) ReadBarrier(ctx context.Context) (index uint64, err error) {
 	}
 }
 
+// requestBatch asks for another batch, even an empty one, without waiting for it.
+func (l *leadership) requestBatch() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed == nil && len(l.readers) == 0 {
+		l.readers = append(l.readers, make(chan read, 1))
+		poke(l.work)
+	}
+}
+
 // poke sends a signal without waiting. If one is still unread, that one stands for both.
 func poke(signal chan<- struct{}) {
 	select {

@@ -32,6 +32,7 @@ func (l *leadership) raiseRules() {
 	l.rules.Store(rules)
 	if before > 0 {
 		l.node.log.Info("every node supports a newer format version", "rules", rules, "before", before)
+		l.requestBatch() // or the nodes of an idle cluster would go on reporting the old version
 	}
 }
 

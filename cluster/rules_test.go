@@ -47,10 +47,7 @@ func TestRollingUpgrade(t *testing.T) {
 			return w.nodes[at].Announced()
 		})
 	}
-	w.until("the rules rise", func() bool {
-		l := w.leader().leading.Load()
-		return l != nil && l.rules.Load() == fsm.Rules
-	})
+	w.until("the rules rise without another write", func() bool { return w.leader().Status().ClusterRules == fsm.Rules })
 	if err := w.leader().AddNode(w.limit(hangLimit), "old", testenv.RefusingAddress(), "", fsm.Rules-1); !isRules(err) {
 		t.Errorf("a node of the former version is taken in: %v", err)
 	}

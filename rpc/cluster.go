@@ -75,7 +75,7 @@ func diskAnswer(d raftstore.DiskStatus) *v1.Disk {
 	}
 	return &v1.Disk{
 		Writes: d.Writes, P50Us: d.P50.Microseconds(), P99Us: d.P99.Microseconds(), MaxUs: d.Max.Microseconds(),
-		FreeBytes: d.FreeBytes, TotalBytes: d.OfBytes, Shortage: d.Shortage,
+		FreeBytes: d.FreeBytes, TotalBytes: d.OfBytes, Shortage: d.Shortage, Slow: d.Slow,
 	}
 }
 

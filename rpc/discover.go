@@ -122,7 +122,8 @@ func (s *server) introduce(_ context.Context, r *v1.IntroduceRequest) (*v1.Intro
 		Fresh: self.Fresh, BootstrapExpect: uint32(self.BootstrapExpect),
 		RaftAddress: self.RaftAddress, ApiAddress: self.APIAddress, GossipAddress: self.GossipAddress,
 		ClockMs: self.ClockMillis, LeaderId: self.LeaderID, Rules: self.Rules, AppliedIndex: self.AppliedIndex,
-		LeaderUnreachableMs: s.node.LeaderUnreachable().Milliseconds(), NotLeading: s.node.NotLeading() != "",
+		LeaderUnreachableMs: s.node.LeaderUnreachable().Milliseconds(), NotLeading: s.node.NotLeading() != "" || s.node.Replaying(),
 		Removed: r.GetNodeId() != "" && s.node.WasRemoved(r.GetNodeId()), Stopping: s.node.Stopping(),
+		WriteUs: s.node.WriteTime().Microseconds(),
 	}, nil
 }

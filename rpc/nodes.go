@@ -196,7 +196,7 @@ func (s *server) ask(ctx context.Context, member cluster.Member, request *v1.Int
 		s.node.Heard(cluster.Neighbour{
 			ID: member.ID, ClockMillis: said.GetClockMs(), RoundTrip: took, LeaderID: said.GetLeaderId(),
 			LeaderUnreachable: time.Duration(said.GetLeaderUnreachableMs()) * time.Millisecond, NotLeading: said.GetNotLeading(),
-			AppliedIndex: said.GetAppliedIndex(), Stopping: said.GetStopping(),
+			AppliedIndex: said.GetAppliedIndex(), Stopping: said.GetStopping(), WriteTime: time.Duration(said.GetWriteUs()) * time.Microsecond,
 		})
 	case err != nil && connect.IsWireError(err):
 		s.node.Reached(member.ID)

@@ -100,9 +100,10 @@ The check is also critical if there is no leader or a node's certificate has exp
 if a node is unreachable, not ready or not eligible to lead, or if its certificate expires within
 --cert-days. A certificate expires as soon as any certificate authority (CA) in its chain does.
 
-It reports the alerts disk_low and state_full at their own level. Alerts about jobs, queues and
-workers are mentioned but do not change the exit status, so that one user's failing jobs cannot hold
-up a rolling upgrade that waits for this check. To monitor those, use fairlane check alerts.`,
+It reports the alerts disk_low, disk_slow and state_full at their own level. Alerts about jobs,
+queues and workers are mentioned but do not change the exit status, so that one user's failing jobs
+cannot hold up a rolling upgrade that waits for this check. To monitor those, use
+fairlane check alerts.`,
 	}
 	f.add(cmd, "0", "-1", "at most this many more voters can fail without losing the quorum")
 	f.addIgnore(cmd)

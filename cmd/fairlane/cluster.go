@@ -227,6 +227,9 @@ func whyNot(s *fairlanev1.StatusResponse) string {
 	if s.GetNotLeading() != "" {
 		parts = append(parts, "not eligible to lead: "+s.GetNotLeading())
 	}
+	if slow := s.GetDisk().GetSlow(); slow != "" {
+		parts = append(parts, "slow disk: "+slow)
+	}
 	return strings.Join(parts, "; ")
 }
 

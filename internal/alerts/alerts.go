@@ -17,6 +17,7 @@ var Conditions = []Condition{
 	{Kind: "no_leader"},
 	{Kind: "node_away"},
 	{Kind: "disk_low", Check: "cluster"},
+	{Kind: "disk_slow", Check: "cluster"},
 	{Kind: "state_full", Check: "cluster"},
 	{Kind: "jobs_evicted", Check: "queue"},
 	{Kind: "node_unhealthy"},

@@ -189,6 +189,12 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 	} else if why := status.GetNotLeading(); why != "" {
 		list = append(list, &v1.Alert{Level: warning, Kind: "node_unhealthy", NodeId: id, Title: name + " is not eligible to lead.", Detail: upperFirst(why) + "."})
 	}
+	if slow := status.GetDisk().GetSlow(); slow != "" {
+		list = append(list, &v1.Alert{
+			Level: warning, Kind: "disk_slow", NodeId: id, Title: name + " has a slow disk.",
+			Detail: upperFirst(slow) + ". Check whether the volume is throttled or shared, or replace the node.",
+		})
+	}
 	// A report from before the latest election is outdated.
 	if why := status.GetNotReady(); why != "" && s.LeaderID != "" && s.reportsLeader() {
 		list = append(list, &v1.Alert{Level: warning, Kind: "node_unhealthy", NodeId: id, Title: name + " is not ready.", Detail: upperFirst(why) + "."})

@@ -446,6 +446,7 @@ export interface Disk {
   freeBytes?: string;
   totalBytes?: string;
   shortage?: string;
+  slow?: string;
 }
 
 export interface DrainResponse {
@@ -630,6 +631,7 @@ export interface IntroduceResponse {
   appliedIndex?: string;
   notLeading?: boolean;
   stopping?: boolean;
+  writeUs?: string;
 }
 
 export interface Job {

@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: The cluster is at or near a capacity limit.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#the-state-is-full
+      - alert: FairlaneDiskDegraded
+        expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="disk_slow"})
+        for: 5m
+        annotations:
+          summary: Most log writes of a node are slow. fairlane cluster status names the node.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#a-disk-is-slow
       - alert: FairlaneNodeUnhealthy
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="node_unhealthy"})
         for: 5m

@@ -583,7 +583,9 @@ type Disk struct {
 	TotalBytes uint64                 `protobuf:"varint,6,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	// shortage explains why this node's disk has too little space for new jobs. It is empty if there
 	// is enough.
-	Shortage      string `protobuf:"bytes,7,opt,name=shortage,proto3" json:"shortage,omitempty"`
+	Shortage string `protobuf:"bytes,7,opt,name=shortage,proto3" json:"shortage,omitempty"`
+	// slow says how long a log write takes, if the disk is slow. It is empty otherwise.
+	Slow          string `protobuf:"bytes,8,opt,name=slow,proto3" json:"slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -663,6 +665,13 @@ func (x *Disk) GetTotalBytes() uint64 {
 func (x *Disk) GetShortage() string {
 	if x != nil {
 		return x.Shortage
+	}
+	return ""
+}
+
+func (x *Disk) GetSlow() string {
+	if x != nil {
+		return x.Slow
 	}
 	return ""
 }
@@ -1879,10 +1888,13 @@ type IntroduceResponse struct {
 	Removed      bool   `protobuf:"varint,13,opt,name=removed,proto3" json:"removed,omitempty"`
 	Rules        uint32 `protobuf:"varint,14,opt,name=rules,proto3" json:"rules,omitempty"`
 	AppliedIndex uint64 `protobuf:"varint,15,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// not_leading is true if a clock or disk problem makes this node ineligible to be the leader.
+	// not_leading is true if a clock or disk problem makes this node ineligible to be the leader, or if
+	// it has much of its log to apply.
 	NotLeading bool `protobuf:"varint,16,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
 	// stopping means that the node is shutting down, and must not be promoted.
-	Stopping      bool `protobuf:"varint,17,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Stopping bool `protobuf:"varint,17,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	// write_us is the median time of the node's recent log writes, or 0 if that is unknown.
+	WriteUs       int64 `protobuf:"varint,18,opt,name=write_us,json=writeUs,proto3" json:"write_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2034,6 +2046,13 @@ func (x *IntroduceResponse) GetStopping() bool {
 		return x.Stopping
 	}
 	return false
+}
+
+func (x *IntroduceResponse) GetWriteUs() int64 {
+	if x != nil {
+		return x.WriteUs
+	}
+	return 0
 }
 
 type ConfirmBootstrapRequest struct {
@@ -4630,7 +4649,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\bstate_ms\x18! \x01(\x03R\astateMs\x12)\n" +
 	"\x10awaiting_restore\x18\" \x01(\bR\x0fawaitingRestore\x121\n" +
 	"\x14keyless_certificates\x18( \x03(\tR\x13keylessCertificates\x12\x1a\n" +
-	"\brevision\x18) \x01(\tR\brevision\"\xbf\x01\n" +
+	"\brevision\x18) \x01(\tR\brevision\"\xd3\x01\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06writes\x18\x01 \x01(\x03R\x06writes\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
@@ -4640,7 +4659,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"free_bytes\x18\x05 \x01(\x04R\tfreeBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x06 \x01(\x04R\n" +
 	"totalBytes\x12\x1a\n" +
-	"\bshortage\x18\a \x01(\tR\bshortage\"\x80\x01\n" +
+	"\bshortage\x18\a \x01(\tR\bshortage\x12\x12\n" +
+	"\x04slow\x18\b \x01(\tR\x04slow\"\x80\x01\n" +
 	"\vCertificate\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x12 \n" +
@@ -4765,7 +4785,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x10IntroduceRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\x06R\aprocess\x12!\n" +
-	"\fcluster_name\x18\x03 \x01(\tR\vclusterName\"\xb2\x04\n" +
+	"\fcluster_name\x18\x03 \x01(\tR\vclusterName\"\xcd\x04\n" +
 	"\x11IntroduceResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\x06R\aprocess\x12!\n" +
@@ -4787,7 +4807,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\rapplied_index\x18\x0f \x01(\x04R\fappliedIndex\x12\x1f\n" +
 	"\vnot_leading\x18\x10 \x01(\bR\n" +
 	"notLeading\x12\x1a\n" +
-	"\bstopping\x18\x11 \x01(\bR\bstopping\"v\n" +
+	"\bstopping\x18\x11 \x01(\bR\bstopping\x12\x19\n" +
+	"\bwrite_us\x18\x12 \x01(\x03R\awriteUs\"v\n" +
 	"\x17ConfirmBootstrapRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12\x1d\n" +
