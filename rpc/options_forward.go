@@ -1,19 +1,55 @@
 package rpc
 
 import (
+	"cmp"
+	"context"
 	"slices"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // checkForwardable refuses a request with fields that the leader would silently drop, because it
-// runs an older release. That happens during a rolling upgrade.
-func (s *server) checkForwardable(request any) (err error) {
+// runs an older release. That happens during a rolling upgrade. This node's state may predate the
+// leader's upgrade, so only the leader's own word is final.
+func (s *server) checkForwardable(ctx context.Context, leader *peer, request any) (outcome, error) {
+	needs := versionNeeded(request)
+	if needs == 0 {
+		return answered, nil
+	}
+	id, _, _ := s.lead.Leader()
+	var rules uint32
+	s.node.View(func(m *fsm.Machine) {
+		for _, node := range m.Nodes() {
+			if node.GetId() == id {
+				rules = node.GetRules()
+			}
+		}
+	})
+	if rules >= needs {
+		return answered, nil
+	}
+	ctx, cancel := context.WithTimeout(access.With(ctx, nil), lookTime)
+	defer cancel()
+	said, err := leader.Introduce(ctx, &v1.IntroduceRequest{})
+	if code := connect.CodeOf(err); err != nil && code != connect.CodeUnimplemented && code != connect.CodeNotFound { // The oldest nodes lack the method.
+		return notExecuted, err
+	}
+	if rules = cmp.Or(said.GetRules(), rules); rules >= needs {
+		return answered, nil
+	}
+	return answered, rpcerr.New(rpcerr.ClusterTooOld, "needs", number(uint64(needs)), "rules", number(uint64(rules)), "lowest", id)
+}
+
+// versionNeeded returns the format version of the first release that understands a request, or 0 if
+// all do.
+func versionNeeded(request any) uint32 {
 	needs := uint32(compat.Version)
 	if addsLimit(request) {
 		needs = fsm.AddLimitRules
@@ -30,17 +66,9 @@ func (s *server) checkForwardable(request any) (err error) {
 	} else if usesRepair(request) || usesResume(request) {
 		needs = max(fsm.RepairRules, fsm.ResumeRules)
 	} else if !hasNewFields(request) {
-		return nil
+		return 0
 	}
-	id, _, _ := s.lead.Leader()
-	s.node.View(func(m *fsm.Machine) {
-		for _, node := range m.Nodes() {
-			if node.GetId() == id && node.GetRules() < needs {
-				err = rpcerr.New(rpcerr.ClusterTooOld, "needs", number(uint64(needs)), "rules", number(uint64(node.GetRules())), "lowest", id)
-			}
-		}
-	})
-	return err
+	return needs
 }
 
 func addsLimit(request any) bool {

@@ -199,8 +199,8 @@ func (c unary) attempt(ctx context.Context, s *server, r any) (any, outcome, err
 	if leader == nil || wasForwarded(ctx) {
 		return nil, notExecuted, nil
 	}
-	if err := s.checkForwardable(r); err != nil {
-		return nil, answered, err
+	if result, err := s.checkForwardable(ctx, leader, r); err != nil {
+		return nil, result, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
 	defer cancel()

@@ -16,11 +16,12 @@ import (
 )
 
 // stateStub is an empty state. Tests put keys directly into the ring.
-type stateStub struct{ caughtUp bool }
+type stateStub struct{ caughtUp, cutOff bool }
 
 func (stateStub) View(func(*fsm.Machine))               {}
 func (stateStub) CertificatesNeedKey(*fsm.Machine) bool { return false }
 func (stateStub) Auth(*fsm.Machine) logv1.Auth          { return logv1.Auth_AUTH_OFF }
+func (s stateStub) KeysAreCurrent() bool                { return s.caughtUp && !s.cutOff }
 func (s stateStub) CaughtUp() bool                      { return s.caughtUp }
 
 func TestKeysAtANodeThatIsBehind(t *testing.T) {
@@ -33,7 +34,7 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 		header                       http.Header
 		local, leader                *proof // without leader, catching up fails
 		caughtUp, inside, diagnostic bool
-		slow                         bool
+		slow, cutOff, on             bool
 		want                         string
 	}{
 		{name: "unknown key", header: bearer, want: retry},
@@ -48,6 +49,12 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 		{name: "no key", header: http.Header{}, want: keyless},
 		{name: "token of a proxy", header: http.Header{"Authorization": {"Bearer abc"}}, want: keyless},
 		{name: "diagnostics", header: bearer, diagnostic: true, want: keyless},
+		{name: "key that may have been extended elsewhere", header: bearer, local: workerProof(1), caughtUp: true, cutOff: true, want: retry},
+		{name: "key that may have gained a role elsewhere", header: bearer, local: viewer, caughtUp: true, cutOff: true, want: retry},
+		{name: "known key without a leader", header: bearer, local: worker, caughtUp: true, cutOff: true, want: "w"},
+		{name: "auth may be off by now", header: http.Header{}, on: true, want: string(rpcerr.NotLeader)},
+		{name: "diagnostics ask for a key", header: http.Header{}, on: true, diagnostic: true, want: string(rpcerr.NoKey)},
+		{name: "auth is really on", header: http.Header{}, on: true, caughtUp: true, want: string(rpcerr.NoKey)},
 		{name: "auth is really off", header: bearer, caughtUp: true, want: keyless},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -55,12 +62,12 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 			hold := func(p *proof) {
 				r := g.Keys.ring
 				r.auth = logv1.Auth_AUTH_OFF
-				r.require(false, false, nil)
+				r.require(c.on, false, nil)
 				if p != nil {
 					r.bySecret, r.byName = map[Digest]*proof{access.Hash(secret): p}, map[string]heldKey{"w": {own: p}}
 				}
 			}
-			g.Keys = NewKeyring(t.Context(), "n", stateStub{c.caughtUp}, func(context.Context) error {
+			g.Keys = NewKeyring(t.Context(), "n", stateStub{c.caughtUp, c.cutOff}, func(context.Context) error {
 				if c.slow {
 					return context.DeadlineExceeded
 				}
@@ -80,6 +87,19 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
 		})
+	}
+}
+
+// A node that replays its log also replays changes to keys that have since been undone.
+func TestStreamEndsForGoodOnlyAtACurrentNode(t *testing.T) {
+	for caughtUp, want := range map[bool]rpcerr.Reason{false: rpcerr.NotLeader, true: rpcerr.KeyEnded} {
+		keys := NewKeyring(t.Context(), "n", stateStub{caughtUp: caughtUp}, nil).ring
+		keys.update(logv1.Auth_AUTH_ON, map[string]*logv1.ApiKey{"w": {Name: "w"}}, 0)
+		caller := &keys.ofName("w").caller
+		keys.update(logv1.Auth_AUTH_ON, map[string]*logv1.ApiKey{"w": nil}, 0)
+		if err := Ended(caller); !isReason(err, want) {
+			t.Errorf("caught up %v: got %v, want %s", caughtUp, err, want)
+		}
 	}
 }
 

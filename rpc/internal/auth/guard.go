@@ -122,7 +122,7 @@ func (g *Guard) identify(r *http.Request, from *origin, need Right) (*access.Cal
 		if told == "" || need.Roles == access.Node {
 			return nil, nil, nil
 		}
-		return g.forwarded(r, told)
+		return g.forwarded(r, told, need)
 	}
 	r.Header.Del(CallerHeader) // whoever claims to be a node
 	if g.Certs != nil {
@@ -151,15 +151,15 @@ func (g *Guard) identify(r *http.Request, from *origin, need Right) (*access.Cal
 	if shown == stranger && need.Roles != access.Node && g.Keys.ring.mode() == logv1.Auth_AUTH_WARN {
 		g.Keyless.note(r)
 	}
-	caller, err := g.Keys.admitWithoutKey(shown)
+	caller, err := g.Keys.awaitMode(r.Context(), shown, need)
 	return caller, nil, err
 }
 
 // forwarded call of a caller that another node names. What a key may do is looked up again.
-func (g *Guard) forwarded(r *http.Request, told string) (*access.Caller, *KeyUse, *connect.Error) {
+func (g *Guard) forwarded(r *http.Request, told string, need Right) (*access.Caller, *KeyUse, *connect.Error) {
 	c := ReadCaller(told)
 	if !isKeyName(c.Name) {
-		caller, err := g.Keys.admitWithoutKey(c)
+		caller, err := g.Keys.awaitMode(r.Context(), c, need)
 		return caller, nil, err
 	}
 	p, err := g.Keys.named(r.Context(), c.Name)

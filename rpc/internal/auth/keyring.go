@@ -38,6 +38,7 @@ type keyState interface {
 	Auth(*fsm.Machine) logv1.Auth
 	CertificatesNeedKey(*fsm.Machine) bool
 	CaughtUp() bool
+	KeysAreCurrent() bool
 }
 
 // Keyring knows the keys of this node's own state. It is safe for concurrent use.
@@ -70,10 +71,12 @@ type look struct {
 
 // NewKeyring returns an empty keyring. Call Change to fill it.
 func NewKeyring(life context.Context, node string, state keyState, catchUp func(context.Context) error) *Keyring {
-	return &Keyring{
+	k := &Keyring{
 		life: life, node: node, state: state, catchUp: catchUp, ring: newRing(), changed: make(chan struct{}, 1),
 		pace: rate.NewLimiter(looksPerSecond, mostLooks),
 	}
+	k.ring.doubt = k.doubt
+	return k
 }
 
 // Change reads the auth mode and the named keys from the state again, or all keys. It is called

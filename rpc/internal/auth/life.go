@@ -22,7 +22,10 @@ func WhileAllowed(ctx context.Context) (bound context.Context, stop func()) {
 }
 
 // endOfKey is why the life of a caller has ended.
-type endOfKey struct{ name string }
+type endOfKey struct {
+	name  string
+	doubt func() error
+}
 
 func (e *endOfKey) Error() string { return "API key " + e.name + " is no longer valid" }
 
@@ -44,6 +47,11 @@ func Ended(c *access.Caller) error {
 	}
 	if locked, ok := errors.AsType[lockout](context.Cause(c.Life)); ok {
 		return locked.refusal(c)
+	}
+	if ended, ok := errors.AsType[*endOfKey](context.Cause(c.Life)); ok {
+		if err := ended.doubt(); err != nil {
+			return err
+		}
 	}
 	return KeyEnded(c.Name)
 }

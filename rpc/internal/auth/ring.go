@@ -41,6 +41,8 @@ type expiry struct {
 
 // ring indexes the valid keys and secrets. It is safe for concurrent use.
 type ring struct {
+	doubt func() error // see Keyring.doubt
+
 	mu   sync.RWMutex
 	auth logv1.Auth
 	// anonymous callers send nothing, and certificates only a client, worker or viewer certificate.
@@ -135,10 +137,10 @@ func (r *ring) update(mode logv1.Auth, keys map[string]*logv1.ApiKey, nowMs int6
 		}
 		for hash, p := range before.secrets {
 			r.remember(hash, name)
-			p.endUnless(now.secrets[hash])
+			p.endUnless(now.secrets[hash], r.doubt)
 		}
 		if before.own != nil {
-			before.own.endUnless(now.own)
+			before.own.endUnless(now.own, r.doubt)
 		}
 	}
 }
@@ -217,9 +219,9 @@ func newProof(former *proof, key *logv1.ApiKey, expiresMs int64, use *KeyUse) *p
 }
 
 // endUnless another proof goes on where this one ends.
-func (p *proof) endUnless(next *proof) {
+func (p *proof) endUnless(next *proof, doubt func() error) {
 	if next == nil || next.caller.Life != p.caller.Life {
-		p.end(&endOfKey{p.caller.Name})
+		p.end(&endOfKey{p.caller.Name, doubt})
 	}
 }
 

@@ -19,6 +19,7 @@ type machineState struct {
 func (s *machineState) View(read func(*fsm.Machine))          { read(s.Machine) }
 func (*machineState) CertificatesNeedKey(m *fsm.Machine) bool { return m.CertificatesNeedKey() }
 func (*machineState) Auth(m *fsm.Machine) logv1.Auth          { return m.Auth() }
+func (*machineState) KeysAreCurrent() bool                    { return true }
 func (*machineState) CaughtUp() bool                          { return true }
 
 func (s *machineState) put(t *testing.T, name string) {
