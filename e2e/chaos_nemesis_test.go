@@ -24,6 +24,9 @@ func (c *chaos) nemesis(ctx context.Context, rng *rand.Rand) error {
 	for range c.plan.UnequalKills {
 		faults = append(faults, c.killUnequal)
 	}
+	for range c.plan.SlowKills {
+		faults = append(faults, c.killOnSlowDisks)
+	}
 	for range c.plan.Freezes {
 		faults = append(faults, c.freeze)
 	}
@@ -119,6 +122,9 @@ func (c *chaos) table(r *history.Result, took time.Duration) string {
 	}
 	if c.plan.ChangeKills > 0 {
 		row("of these, during membership changes", "%d (%d requests got no response)", c.changeKills.Load(), c.cutShort.Load())
+	}
+	if c.plan.SlowKills > 0 {
+		row("of these, on slow disks", "%d", c.plan.SlowKills)
 	}
 	if c.plan.Former > 0 {
 		row("of these, of a leader of "+format7Release, "%d (%d of %d nodes run it)", c.formerKills.Load(), c.plan.Former, len(c.cluster.Nodes))

@@ -36,6 +36,8 @@ type chaosPlan struct {
 	// UnequalKills happen while followers lack committed entries, and ChangeKills during membership
 	// changes. Both are in addition to Kills.
 	UnequalKills, ChangeKills int
+	// SlowKills happen on slow disks, and are also in addition.
+	SlowKills int
 }
 
 // chaos is a run: parties that use a cluster, one who kills its leaders, and the history of what they saw.

@@ -29,6 +29,9 @@ type Node struct {
 	exited  chan struct{} // closed when the process has ended
 	cpu     time.Duration // used by the processes that have exited
 
+	fsyncDelay time.Duration // see SlowDisk
+	detach     func()        // ends its strace; nil: there is none
+
 	releases []func() // of its ports
 }
 
@@ -96,7 +99,7 @@ func (n *Node) Start(env ...string) error {
 		n.cpu += command.ProcessState.UserTime() + command.ProcessState.SystemTime()
 		close(exited)
 	}()
-	return nil
+	return n.SlowDisk(n.fsyncDelay)
 }
 
 // LogPath of what the process writes; starts append.
