@@ -74,6 +74,7 @@ tests:
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="disk_low", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="state_full", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="node_unhealthy", severity="warning"}', values: 1x20 stale }
+      - { series: 'fairlane_alerts{job="a", instance="n1", kind="disk_slow", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="certificate_ends", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="certificate_bypass", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="key_ends", severity="warning"}', values: 1x20 stale }
@@ -98,6 +99,7 @@ tests:
           - { labels: '{alertname="FairlaneDiskFillingUp", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneStateFillingUp", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneNodeUnhealthy", severity="warning", job="a"}', value: 1 }
+          - { labels: '{alertname="FairlaneDiskDegraded", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneCertificateExpiring", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneCertificateBypassesKeys", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneAPIKeyExpiring", severity="warning", job="a"}', value: 1 }
