@@ -49,7 +49,7 @@ func TestLongChainRepairSurvivesLeaderKill(t *testing.T) {
 	await(ctx, t, "the repair is under way", func() bool { return retry(chain[part]) != 0 })
 	leader.Kill()
 	t.Logf("the repair was unfinished after the kill: %t", retry(last) == 0)
-	if err := cluster.Restart(ctx, leader); err != nil {
+	if err := leader.Start(); err != nil { // It may not catch up before the repair ends.
 		t.Fatal(err)
 	}
 	if err := <-repaired; err != nil {
@@ -57,6 +57,9 @@ func TestLongChainRepairSurvivesLeaderKill(t *testing.T) {
 	}
 	await(ctx, t, "the repair reaches the last job", func() bool { return retry(last) != 0 })
 	t.Logf("the repair took %v", time.Since(began).Round(10*time.Millisecond))
+	if err := leader.WaitReady(ctx); err != nil {
+		t.Fatal(err)
+	}
 	cluster.CheckDigests(t) // every node has caught up, so any can serve the list
 
 	retries, jobs := map[fairlane.JobID]*fairlane.JobInfo{}, 0

@@ -13,8 +13,9 @@ import (
 // and a leader offers its place to a follower before it learns of them.
 
 const (
-	// replayStep is how many entries one request may commit at a follower, beyond as many as it has.
-	replayStep = MaxAppendEntries
+	// replayStep is how many entries a follower commits at a time. A request may wait for that many
+	// to be applied.
+	replayStep = 2
 	// replayingAbove unapplied entries, a node should leave leadership to another.
 	replayingAbove = 64
 	// yieldWait is how long a leader waits for the election that it asked for, and yieldPause how long
@@ -36,11 +37,19 @@ func (t *Transport) Replaying() bool {
 	return r != nil && t.applied != nil && r.LastIndex() > t.applied()+replayingAbove
 }
 
-// limitCommit lowers a request's commit index to the next step.
+// limitCommit leaves old commits to replayNext, so that requests don't queue up behind each other.
+// Once the log from before the start is applied, a request commits at least as many entries as it
+// brings, so that the backlog can't keep growing.
 func (t *Transport) limitCommit(request *raft.AppendEntriesRequest) {
-	if r := t.raft.Load(); r != nil {
-		request.LeaderCommitIndex = min(request.LeaderCommitIndex, r.AppliedIndex()+replayStep+uint64(len(request.Entries)))
+	r := t.raft.Load()
+	if r == nil {
+		return
 	}
+	limit := r.AppliedIndex()
+	if limit >= t.startedAt {
+		limit += replayStep + uint64(len(request.Entries))
+	}
+	request.LeaderCommitIndex = min(request.LeaderCommitIndex, limit)
 }
 
 // accepted records a request that Raft accepted, and its commit index before limitCommit.
@@ -58,7 +67,7 @@ func (t *Transport) replayNext() bool {
 		return false
 	}
 	step, before := t.replay.notice, r.AppliedIndex()
-	t.limitCommit(&step)
+	step.LeaderCommitIndex = min(step.LeaderCommitIndex, before+replayStep)
 	_, ok := t.ask(&step, nil)
 	return ok && r.AppliedIndex() > before
 }

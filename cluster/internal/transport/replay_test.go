@@ -57,3 +57,17 @@ func TestReplayingLeaderYields(t *testing.T) {
 		}
 	})
 }
+
+// On an overloaded machine, one large entry can take seconds to apply.
+func TestReplayDelaysAWriteByOnlyAFewEntries(t *testing.T) {
+	inGroup(t, 3, func(g *group) {
+		restarted, other := g.restartWithBacklog(), g.followers()[0]
+		restarted.applyTime.Store(int64(2 * time.Second))
+		defer restarted.applyTime.Store(0)
+		time.Sleep(2 * time.Second)
+		g.kill(other)
+		for range 20 {
+			g.commitWithin(10 * time.Second) // one step for the request in flight, and one for its own
+		}
+	})
+}

@@ -39,6 +39,8 @@ type Transport struct {
 	log    *raftstore.Log            // of this node; nil in tests of the transport alone
 	fatal  func(error)               // ends this node; set with log
 	raft   atomic.Pointer[raft.Raft] // nil while raft starts
+	// startedAt is the last index of the log at the start. It is set before raft.
+	startedAt uint64
 
 	consume   sync.Once
 	receiving sync.WaitGroup
@@ -181,7 +183,10 @@ func (t *Transport) Serve() { close(t.port.opened) }
 func (t *Transport) Calls() net.Listener { return t.port.calls }
 
 // Started says which raft takes the requests.
-func (t *Transport) Started(r *raft.Raft) { t.raft.Store(r) }
+func (t *Transport) Started(r *raft.Raft) {
+	t.startedAt = r.LastIndex()
+	t.raft.Store(r)
+}
 
 // DialNode connects to the node with this id at the address; an empty id takes any node. It returns a
 // *StrangerError if another node is there, or one of another cluster.
