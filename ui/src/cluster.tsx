@@ -59,7 +59,11 @@ export function Cluster() {
       )}
       {data && (
         <>
-          <Needs about={(one) => ["disk_low", "disk_slow", "node_unhealthy", "certificate_ends"].includes(one.kind)} />
+          <Needs
+            about={(one) =>
+              ["disk_low", "disk_slow", "node_unhealthy", "certificate_ends"].includes(one.kind)
+            }
+          />
           {!oldSince && <Lead {...data} />}
           {change && (
             <Panel
