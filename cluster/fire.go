@@ -58,7 +58,7 @@ func (l *leadership) keepFiring() {
 	for l.fires.ctx.Err() == nil && !l.node.isClosing() {
 		fire, wait := l.nextFire(d)
 		if fire == nil {
-			l.awaitFire(wait)
+			l.awaitFire(min(wait, beat.Until(fireLook)))
 			continue
 		}
 		result, err := l.submitFire(fire)
@@ -95,7 +95,7 @@ func later(at int64, d time.Duration) int64 { return at + min(d.Milliseconds(), 
 
 // awaitFire waits, until something may be due earlier at the most.
 func (l *leadership) awaitFire(d time.Duration) {
-	timer := time.NewTimer(min(d, beat.Until(fireLook)))
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-l.fires.earlier:

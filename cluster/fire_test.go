@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -297,6 +298,15 @@ func TestARefusedFireIsNotRepeatedAtOnce(t *testing.T) {
 	n := w.nodes[0]
 	n.leading.Load().stopFiring() // the one below takes its place
 	w.put(n, minutely("report", noon))
+	synctest.Test(t, func(t *testing.T) {
+		// Virtual time starts at a full second. The first pause spans the next periodic check.
+		time.Sleep(fireLook - refusedPause*3/4)
+		refuseFires(t, n)
+	})
+}
+
+// refuseFires runs the firing loop, refuses its commands, and checks the pauses between them.
+func refuseFires(t *testing.T, n *Node) {
 	l := &leadership{node: n, work: make(chan struct{}, 1), parking: newParking()}
 	l.ctx, l.cancel = context.WithCancel(t.Context())
 	l.fires = newFiring(l.ctx)
