@@ -115,3 +115,25 @@ func (m *Machine) CouldUse(o *Opening, ref LaneRef) bool {
 func (m *Machine) DueOpenings(nowMs int64) (list []Opening) {
 	return m.impl.(*machine).DueOpenings(nowMs)
 }
+
+// The choice of a worker.
+
+// LaneState returns the free capacity and load of a lane, or the zero value for an unknown lane.
+//
+//go:noinline
+func (m *Machine) LaneState(ref LaneRef) LaneState { return m.impl.(*machine).LaneState(ref) }
+
+// NextFor describes the job that a claim of the lane would get now.
+//
+//go:noinline
+func (m *Machine) NextFor(ref LaneRef) (Ready, bool) { return m.impl.(*machine).NextFor(ref) }
+
+// NextIn describes the first job of a queue that a worker of unlimited size could start now.
+//
+//go:noinline
+func (m *Machine) NextIn(queue string) (Ready, bool) { return m.impl.(*machine).NextIn(queue) }
+
+// IsAutoscaled reports whether a queue has a cold_start.
+//
+//go:noinline
+func (m *Machine) IsAutoscaled(queue string) bool { return m.impl.(*machine).IsAutoscaled(queue) }

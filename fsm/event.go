@@ -97,6 +97,9 @@ type Ready struct {
 	Affinity string
 	// Any user, size and kind of the queue: claims ended where a limit counts them, so Count more jobs may go.
 	Any bool
+	// MemoryBytes and Needs are what each job takes of its worker.
+	MemoryBytes uint64
+	Needs       string
 }
 
 // LaneRef names a lane in which a slot or memory became free.
@@ -301,7 +304,7 @@ func (m *machine) gatherReady() {
 				continue
 			}
 			kinds.add(k, len(m.batch.counted), len(m.batch.ready)-i)
-			m.batch.counted = append(m.batch.counted, Ready{Queue: k.queue, User: k.user, Size: k.size, Kind: k.kind, Affinity: k.affinity})
+			m.batch.counted = append(m.batch.counted, k.ready(0))
 		}
 		m.batch.counted[at].Count++
 	}
@@ -312,13 +315,19 @@ func (m *machine) gatherReady() {
 // readyKind is what the jobs that one entry of Ready counts have in common.
 type readyKind struct {
 	queue, user string
-	size        scheduler.Size
+	memory      uint64
+	needs       string
 	kind        string
 	affinity    string
 }
 
 func readyKindOf(j *logv1.Job) readyKind {
-	return readyKind{queue: j.Queue, user: j.User, size: scheduler.SizeOf(j.MemoryBytes), kind: j.Kind, affinity: affinityIn(j)}
+	return readyKind{queue: j.Queue, user: j.User, memory: ReservedBytes(j), needs: j.Limits.GetNeeds(), kind: j.Kind, affinity: affinityIn(j)}
+}
+
+func (k readyKind) ready(count int) Ready {
+	return Ready{Queue: k.queue, User: k.user, Size: scheduler.SizeOf(k.memory), Kind: k.kind, Affinity: k.affinity,
+		MemoryBytes: k.memory, Needs: k.needs, Count: count}
 }
 
 // fewKinds are searched one by one: for them a map costs more.
@@ -333,7 +342,8 @@ type kindFinder struct {
 // find returns where the entry of a kind stands, or will stand.
 func (f *kindFinder) find(list []Ready, k readyKind) (at int, known bool) {
 	is := func(i int) bool {
-		return list[i].Size == k.size && list[i].User == k.user && list[i].Queue == k.queue && list[i].Kind == k.kind && list[i].Affinity == k.affinity
+		r := &list[i]
+		return r.User == k.user && r.Queue == k.queue && r.Kind == k.kind && r.Affinity == k.affinity && r.MemoryBytes == k.memory && r.Needs == k.needs
 	}
 	if f.last < len(list) && is(f.last) {
 		return f.last, true

@@ -28,28 +28,3 @@ func (w *workerLife) load(affinity string) bool {
 	w.loaded = append([]string{affinity}, others[:min(len(others), w.warm-1)]...)
 	return cold
 }
-
-// warmFirst returns the position of the parked lane that claims instead of the one at i, which has
-// a job to take. As the leader does, it prefers a worker that has that job's affinity loaded.
-func (e *engine) warmFirst(i int) int {
-	if !e.obs.anyLoaded {
-		return i
-	}
-	affinity := e.nextAffinity(e.parked[i])
-	if affinity == "" {
-		return i
-	}
-	return i + max(0, slices.IndexFunc(e.parked[i:], func(l *lane) bool {
-		return slices.Contains(e.obs.workers[l.of.session].loaded, affinity) &&
-			e.m.Peek(fsm.SessionID(l.of.session), l.at) == fsm.PeekJob
-	}))
-}
-
-// nextAffinity returns the affinity of the job that a lane would get now, or "".
-func (e *engine) nextAffinity(l *lane) string {
-	next, _ := e.m.OrderOfLane(l.of.name, l.at, 1)
-	if len(next) == 0 || next[0].Job.GetAffinityIgnored() {
-		return ""
-	}
-	return next[0].Job.GetLimits().GetAffinity()
-}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/placement"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -56,6 +57,9 @@ type engine struct {
 	look    bool    // a parked claim may find something
 	stalled int64   // ms without a run or a step, since stalls last looked at the jobs
 	refused int     // jobs that the changed settings refuse
+
+	pool placement.Pool // the parked lanes
+	ages uint64         // claims parked so far
 }
 
 // worker is a virtual one.
@@ -74,6 +78,7 @@ type lane struct {
 	slots  int
 	taken  int
 	parked bool
+	age    uint64 // of its parked claim
 }
 
 // task is a run that a virtual worker works on.
@@ -334,8 +339,7 @@ func (e *engine) began(r *run) error {
 	l.taken++
 	w.live++
 	if l.parked && e.m.Contended() { // it has had its turn
-		l.parked = false
-		e.parked = slices.DeleteFunc(e.parked, func(one *lane) bool { return one == l })
+		e.unparkLane(l)
 	}
 	e.touched = append(e.touched, l)
 	if r.beat > 0 {
@@ -401,34 +405,34 @@ func (e *engine) ended(r *run) {
 // park a claim in each lane that was touched, has room and has none parked; the youngest at the end.
 func (e *engine) park() {
 	for _, l := range e.touched {
+		e.pool.Changed(l.ref().Session)
 		if !l.of.drains && !l.parked && l.taken < l.slots {
-			l.parked = true
-			e.parked = append(e.parked, l)
+			e.parkLane(l)
 			e.look = true
 		}
 	}
 	e.touched = e.touched[:0]
+	e.pool.Refresh(e.m)
 }
 
-// claims of parked lanes, oldest first, until nobody finds anything.
+// claims starts jobs on parked lanes until none finds a job.
 func (e *engine) claims() error {
 	for e.look {
 		e.look = false
 		for i := 0; i < len(e.parked) && e.waiting() > 0; {
 			l := e.parked[i]
 			if l.of.drains || l.taken >= l.slots {
-				l.parked = false
-				e.parked = slices.Delete(e.parked, i, i+1)
+				e.unparkLane(l)
 				continue
 			}
-			if e.m.Peek(fsm.SessionID(l.of.session), l.at) != fsm.PeekJob {
+			l = e.taker(l)
+			if l == nil {
 				i++
 				continue
 			}
-			at := e.warmFirst(i)
-			l = e.parked[at]
-			l.parked = false
-			e.parked = slices.Delete(e.parked, at, at+1)
+			if e.unparkLane(l) < i {
+				i--
+			}
 			e.look = true
 			e.touched = append(e.touched, l) // it parks again even if the claim only expires a job
 			c := &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: l.of.session, Lane: l.at}}}

@@ -85,7 +85,6 @@ type observer struct {
 	claims        int
 	expired       int
 	loads         int   // claims of jobs whose affinity the worker had not loaded
-	anyLoaded     bool  // some worker has had an affinity
 	firstWork     int64 // when the first job came or waited; -1: never
 	lastEnd       int64
 	left          int // waiting jobs after the last batch
@@ -170,7 +169,6 @@ func (o *observer) open(w fsm.WorkerView, at int64) {
 	}
 	life.memory, life.resources = w.MemoryBytes, input.Amounts{}
 	life.warm, life.loaded = max(w.Warm, 1), slices.Clone(w.Affinities)
-	o.anyLoaded = o.anyLoaded || len(life.loaded) > 0
 	for _, r := range w.Resources {
 		life.resources[r.Name] = uint32(r.Total)
 	}
@@ -326,7 +324,6 @@ func (o *observer) claim(e *fsm.Event, g grant) *run {
 		w.runs[r.lane]++
 		if g.affinity != "" && w.load(g.affinity) {
 			o.loads++
-			o.anyLoaded = true
 		}
 	}
 	if o.held[r.job] {
