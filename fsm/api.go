@@ -132,6 +132,12 @@ func (m *Machine) Rules() uint32 { return m.impl.(*machine).Rules() }
 //go:noinline
 func (m *Machine) Clocks() (wallMs, leaseMs int64) { return m.impl.(*machine).Clocks() }
 
+// SkipTo advances the lease clock to a later Batch.MonotonicMs, which would otherwise take one entry
+// for each second. It is only for simulations: a replica that calls it diverges from its log.
+//
+//go:noinline
+func (m *Machine) SkipTo(monotonicMs int64) { m.impl.(*machine).SkipTo(monotonicMs) }
+
 // NextTimers returns when the next timer of each clock is due, in milliseconds.
 //
 //go:noinline

@@ -17,6 +17,12 @@ func (m *machine) advanceClocks(b *logv1.Batch) {
 	m.started, m.leadership, m.monotonic = true, b.GetLeadership(), b.GetMonotonicMs()
 }
 
+// SkipTo leaves the last step to the next entry, which therefore runs the reviews of a new second.
+func (m *machine) SkipTo(monotonicMs int64) {
+	skipped := max(monotonicMs-mostLeaseStep-m.monotonic, 0)
+	m.lease, m.monotonic = m.lease+skipped, m.monotonic+skipped
+}
+
 // setClock sets the wall clock back, where a wrong one had advanced it. What was computed from the wrong time stays: fires that were taken, due
 // times, histories. Only back: forward it goes by itself.
 func (m *machine) setClock(c *logv1.SetClock, res *logv1.Result) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,12 +12,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/simulate"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/trace"
 )
 
 type simulateFlags struct {
 	settings, queues, lanes, workers []string
 	users, memory, resources         []string
-	limits, warm                     []string
+	list                             jobListFlags
+	limits, warm, counts             []string
 	file                             string
 	without, again                   bool
 	run, until                       time.Duration
@@ -47,6 +50,7 @@ and a change to an unknown limit is rejected.`,
 	flags.StringArrayVar(&f.queues, "set-queue", nil, "override a queue setting with `queue:key=value`, such as manual:max_running=3; may be repeated")
 	flags.StringArrayVar(&f.lanes, "lanes", nil, "replace a recorded worker's lanes with `name=lanes`; the name * matches all other workers; may be repeated")
 	flags.StringArrayVar(&f.workers, "worker", nil, "add a worker for the whole simulation with `name=lanes`; may be repeated")
+	flags.StringArrayVar(&f.counts, "count", nil, "make an added worker a pool of identical workers with `name=number`; the name * matches all other added workers; may be repeated")
 	flags.StringArrayVar(&f.users, "set-user", nil, "override a user's quota or weight with `user:key=value`, such as ana:max_jobs=100 or ana:weight=4; may be repeated")
 	flags.StringArrayVar(&f.memory, "memory", nil, "set the memory budget of a recorded or added worker with `name=size`; 0 means no limit; the name * matches all other workers; may be repeated")
 	flags.StringArrayVar(&f.resources, "resources", nil, "replace the counted resources of a recorded or added worker with `name=resources`, such as w1=gpu=2,nic=1; the name * matches all other workers; may be repeated")
@@ -58,26 +62,40 @@ and a change to an unknown limit is rejected.`,
 	flags.DurationVar(&f.run, "run", 0, "run time to assume for job kinds that never finish in the trace")
 	flags.DurationVar(&f.until, "until", 0, "stop after this much simulated time (default: when no work is left)")
 	flags.IntVar(&f.order, "order", 0, "list the first `N` claims")
+	f.list.addTo(flags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o, err := f.options()
 		if err != nil {
 			return &exitError{exitUsage, err}
 		}
-		report, err := simulate.Run(cmd.Context(), args[0], o)
-		if err != nil {
-			var missing *simulate.NoServiceTimeError
-			var refused *simulate.RefusedError
-			if errors.As(err, &missing) || errors.As(err, &refused) {
-				return &exitError{exitUsage, err}
-			}
-			return err
+		isList, err := f.list.isList(args[0], len(o.Changes.Workers) > 0)
+		switch {
+		case err != nil:
+		case isList:
+			err = a.simulateList(cmd.Context(), args[0], &f.list, o)
+		default:
+			err = a.simulateRecording(cmd.Context(), args[0], o)
 		}
-		for _, warning := range report.Warnings {
-			a.note("warning: %s", warning)
+		if errors.As(err, new(*simulate.NoServiceTimeError)) || errors.As(err, new(*simulate.RefusedError)) {
+			return &exitError{exitUsage, err}
 		}
-		return a.printJSON(report, func(w io.Writer) { simulateTable(w, report) })
+		return err
 	}
 	return cmd
+}
+
+func (a *app) simulateRecording(ctx context.Context, path string, o simulate.Options) error {
+	report, err := simulate.Run(ctx, path, o)
+	if trace.IsOtherFile(err) {
+		return fmt.Errorf("%s is neither a trace nor a backup, or it is compressed. If it is a job list, add workers, as in %s, and for a pipe also --format", path, poolExample)
+	}
+	if err != nil {
+		return err
+	}
+	for _, warning := range report.Warnings {
+		a.note("warning: %s", warning)
+	}
+	return a.printJSON(report, func(w io.Writer) { simulateTable(w, report) })
 }
 
 // options of the flags and the file; what a flag says comes after what the file says.
@@ -132,6 +150,7 @@ func (f simulateFlags) options() (o simulate.Options, err error) {
 		each("resources", "name=resources", f.resources, o.Changes.SetResources),
 		each("lanes", "name=lanes", f.lanes, o.Changes.SetLanes),
 		each("worker", "name=lanes", f.workers, o.Changes.AddWorker),
+		each("count", "name=number", f.counts, o.Changes.SetCount),
 	)
 }
 
@@ -176,7 +195,7 @@ func simulateTable(w io.Writer, r *simulate.Report) {
 	}
 	waitTable(w, "QUEUE", r.Recorded.Queues, after.Queues)
 	waitTable(w, "USER", r.Recorded.Users, after.Users)
-	laneTable(w, r.Recorded.Lanes, after.Lanes)
+	laneTable(w, "UTILIZATION", r.Recorded.Lanes, after.Lanes)
 	for i, s := range sides {
 		orderTable(w, fmt.Sprint(names[i+1]), s)
 	}
@@ -228,9 +247,9 @@ func waitTable(w io.Writer, what string, before, after []simulate.Waits) {
 	}
 }
 
-func laneTable(w io.Writer, before, after []simulate.LaneUse) {
+func laneTable(w io.Writer, heading string, before, after []simulate.LaneUse) {
 	row(w)
-	row(w, "WORKER", "LANE", "CLAIMS", "UTILIZATION")
+	row(w, "WORKER", "LANE", "CLAIMS", heading)
 	for _, r := range pair(before, after, func(x *simulate.LaneUse) string { return x.Worker + "\x00" + x.Lane }) {
 		one := r.before
 		if one == nil {

@@ -104,14 +104,11 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	if f.skip < 0 || f.input.HeaderLine < 0 {
 		return clierr.Usagef("--skip and --header-line cannot be negative")
 	}
-	switch letters := []rune(f.delimiter); {
-	case f.delimiter == "tab", f.delimiter == `\t`:
-		f.input.Delimiter = '\t'
-	case len(letters) > 1, strings.ContainsAny(f.delimiter, "\"\r\n"):
-		return clierr.Usagef("--delimiter %q: expected tab, or one character other than a quote or a line break", f.delimiter)
-	case len(letters) == 1:
-		f.input.Delimiter = letters[0]
+	delimiter, err := rows.ParseDelimiter(f.delimiter)
+	if err != nil {
+		return clierr.Usagef("%v", err)
 	}
+	f.input.Delimiter = delimiter
 	f.input.Fields, f.input.Types = f.fields.names(), map[string]string{}
 	for _, entry := range f.types {
 		i := strings.LastIndexByte(entry, '=')

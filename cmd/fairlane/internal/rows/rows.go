@@ -34,6 +34,20 @@ type Options struct {
 	Warn func(string)
 }
 
+// ParseDelimiter reads the value of --delimiter. It returns 0 for empty text.
+func ParseDelimiter(text string) (rune, error) {
+	switch letters := []rune(text); {
+	case text == "":
+		return 0, nil
+	case text == "tab", text == `\t`:
+		return '\t', nil
+	case len(letters) > 1, strings.ContainsAny(text, "\"\r\n"):
+		return 0, fmt.Errorf("--delimiter %q: expected tab, or one character other than a quote or a line break", text)
+	default:
+		return letters[0], nil
+	}
+}
+
 // Row is one row or element. Its slices are valid only during the call that receives it.
 type Row struct {
 	Line    int // where it starts, from 1

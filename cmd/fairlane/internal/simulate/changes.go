@@ -38,6 +38,8 @@ type Changes struct {
 	Lanes map[string][]*logv1.Lane
 	// Workers that are there from the beginning to the end, beside the recorded ones.
 	Workers []Worker
+	// Count makes an added worker a pool of this many, by name; "*": all others.
+	Count map[string]int
 	// WithoutRecorded leaves the recorded workers out.
 	WithoutRecorded bool
 }
@@ -51,7 +53,7 @@ type Worker struct {
 // Empty tells whether nothing is changed.
 func (c *Changes) Empty() bool {
 	return c.Settings == nil && len(c.Queues) == 0 && len(c.Lanes) == 0 && len(c.Workers) == 0 && !c.WithoutRecorded &&
-		len(c.Users) == 0 && len(c.Memory) == 0 && len(c.Resources) == 0 && len(c.Limits) == 0 && len(c.Warm) == 0
+		len(c.Users) == 0 && len(c.Memory) == 0 && len(c.Resources) == 0 && len(c.Limits) == 0 && len(c.Warm) == 0 && len(c.Count) == 0
 }
 
 // changed returns a worker as the changes make it. An added worker keeps the lanes it was added with.
@@ -227,6 +229,25 @@ func (c *Changes) AddWorker(name, lanes string) error {
 	return nil
 }
 
+// maxPoolWorkers is the default of max_sessions.
+const maxPoolWorkers = 100_000
+
+// SetCount makes an added worker a pool of identical ones; "*" names all others.
+func (c *Changes) SetCount(worker, count string) error {
+	n, err := strconv.Atoi(count)
+	if err != nil || n < 1 || n > maxPoolWorkers {
+		return fmt.Errorf("count %q: expected 1 to %d", count, maxPoolWorkers)
+	}
+	if !slices.ContainsFunc(c.Workers, func(w Worker) bool { return w.Name == worker || worker == "*" }) {
+		return fmt.Errorf("no added worker is named %q: use a name from --worker", worker)
+	}
+	if c.Count == nil {
+		c.Count = map[string]int{}
+	}
+	c.Count[worker] = n
+	return nil
+}
+
 func parseLanes(text string) (list []*logv1.Lane, err error) {
 	lanes, _, err := scheduler.ParseLanes(text)
 	if err != nil {
@@ -244,6 +265,7 @@ type changesFile struct {
 	Queue           map[string]map[string]any `toml:"queue"`
 	User            map[string]map[string]any `toml:"user"`
 	Limit           map[string]map[string]any `toml:"limit"`
+	Count           map[string]any            `toml:"count"`
 	Warm            map[string]any            `toml:"warm"`
 	Memory          map[string]string         `toml:"memory"`
 	Resources       map[string]string         `toml:"resources"`
@@ -262,7 +284,7 @@ func (c *Changes) ReadFile(path string) error {
 	}
 	var f changesFile
 	if err := config.Unmarshal(path, text, &f, func(string) string {
-		return "unknown key; valid keys are settings, queue, user, limit, lanes, memory, resources, warm, worker and without_recorded"
+		return "unknown key; valid keys are settings, queue, user, limit, lanes, memory, resources, warm, worker, count and without_recorded"
 	}); err != nil {
 		return err
 	}
@@ -282,6 +304,7 @@ func (f changesFile) addTo(c *Changes) error {
 	return cmp.Or(
 		setEach("queue", f.Queue, c.SetQueue), setEach("user", f.User, c.SetUser), forEach(f.Lanes, c.SetLanes), forEach(f.Worker, c.AddWorker),
 		forEach(f.Memory, c.SetMemory), forEach(f.Resources, c.SetResources), setEach("limit", f.Limit, c.SetLimit), forEach(f.Warm, c.SetWarm),
+		forEach(f.Count, c.SetCount),
 	)
 }
 

@@ -52,6 +52,7 @@ type claimed struct {
 type workerLife struct {
 	session      uint64
 	name, user   string
+	pool         string // the name in the report, if it is not name
 	lanes        []*logv1.Lane
 	kinds        []string // that it handles; none: every kind
 	memory       uint64   // the budget; 0: none

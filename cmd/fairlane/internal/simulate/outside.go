@@ -43,7 +43,7 @@ func (e *engine) prepare() error {
 		}
 	}
 	for _, w := range e.changes.Workers {
-		if err := e.register(e.changes.changed(workerLife{name: w.Name, lanes: w.Lanes})); err != nil {
+		if err := e.registerPool(w); err != nil {
 			return err
 		}
 	}
@@ -193,6 +193,20 @@ func (e *engine) opens(w *workerLife) error {
 	return nil
 }
 
+// registerPool registers an added worker as often as its count says. The report sums up a pool.
+func (e *engine) registerPool(w Worker) error {
+	like, count := e.changes.changed(workerLife{name: w.Name, lanes: w.Lanes}), forWorker(e.changes.Count, w.Name, 1)
+	for i := range count {
+		if count > 1 {
+			like.name, like.pool = w.Name+"-"+strconv.Itoa(i+1), w.Name
+		}
+		if err := e.register(like); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // register a virtual worker like this one. If one of its name still has jobs to end, it gets another name.
 func (e *engine) register(like *workerLife) error {
 	free := like.name
@@ -208,6 +222,7 @@ func (e *engine) register(like *workerLife) error {
 	if r := results[0].GetRefusal(); r != nil {
 		return &RefusedError{"worker " + like.name, reasonText(r)}
 	}
+	e.obs.workers[results[0].GetSession().GetSession()].pool = like.pool
 	e.add(like.session, &worker{session: results[0].GetSession().GetSession(), name: free}, like.lanes)
 	e.park()
 	return nil

@@ -211,7 +211,7 @@ func (o *observer) lanes() []LaneUse {
 			busy[r.lane] += o.now - r.start
 		}
 		for i, l := range w.lanes {
-			k := key{w.name, laneText(l)}
+			k := key{cmp.Or(w.pool, w.name), laneText(l)}
 			if sums[k] == nil {
 				sums[k] = &LaneUse{Worker: k.worker, Lane: k.lane}
 			}

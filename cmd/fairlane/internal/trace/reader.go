@@ -24,6 +24,14 @@ func (e *DamagedError) Error() string {
 	return fmt.Sprintf("%s: invalid or incomplete trace at byte %d: %s", e.Path, e.Offset, e.Why)
 }
 
+const otherFile = "the file is neither a trace nor a backup; use the uncompressed file that fairlane trace record or fairlane snapshot save wrote"
+
+// IsOtherFile reports whether err says that a file is neither a trace nor a backup.
+func IsOtherFile(err error) bool {
+	damaged, ok := errors.AsType[*DamagedError](err)
+	return ok && damaged.Why == otherFile
+}
+
 // Reader reads a trace file from front to back: Machine first, then Next until io.EOF, then End.
 type Reader struct {
 	path   string
@@ -65,7 +73,7 @@ func Open(path string) (*Reader, error) {
 		r.restore = restoreBackup
 		return r, nil
 	case len(head) < len(magic)+4 || string(head[:len(magic)]) != magic && string(head[:len(magic)]) != snapshotMagic:
-		return nil, errors.Join(r.damaged("the file is neither a trace nor a backup; use the uncompressed file that fairlane trace record or fairlane snapshot save wrote"), file.Close())
+		return nil, errors.Join(r.damaged(otherFile), file.Close())
 	case string(head[:len(magic)]) == snapshotMagic:
 		r.restore = fsm.Restore
 		return r, nil
