@@ -136,7 +136,7 @@ func (l *leadership) wakeContenders(m *fsm.Machine, b *batch) (claims []*pending
 		}
 		p := x.oldest()
 		l.unpark(p)
-		p.first = true
+		p.finder = x.ref
 		l.depart(b, p) // even into a full batch: there is at most one for each opening
 		claims = append(claims, p)
 	}
@@ -204,7 +204,7 @@ func (l *leadership) nextContender(m *fsm.Machine, o *fsm.Opening, looks *int) *
 // putAhead moves the claims that were woken for a limit or for their lane ahead of the first finish
 // that claims too. It returns the other claims, which go last.
 func (b *batch) putAhead(claims []*pending) []*pending {
-	isAhead := func(p *pending) bool { return p.first || p.wish.any }
+	isAhead := func(p *pending) bool { return p.hasFinder() || p.wish.Any }
 	if !slices.ContainsFunc(claims, isAhead) {
 		return claims
 	}

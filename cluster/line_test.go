@@ -141,7 +141,7 @@ func TestLineCloses(t *testing.T) {
 	w.unseen(n, "default")
 	l := n.leading.Load()
 	l.mu.Lock()
-	l.rouse(l.byAge[1], wish{queue: "default", user: "ana", count: 1})
+	l.rouse(l.byAge[1], wish{Queue: "default", User: "ana", Count: 1})
 	l.unlock()
 	x.Close()
 	x.Close()

@@ -285,6 +285,7 @@ func (l *leadership) pack() *batch {
 	})
 	b.readers, l.readers = l.readers, nil
 	if len(b.pending) == 0 && len(b.readers) == 0 && time.Now().Before(l.nextTick) {
+		l.rerank(b) // the callers of woken claims may have left
 		return nil
 	}
 	l.flying = b.pending
@@ -366,8 +367,8 @@ func (l *leadership) drop(p *pending, cause error) answer {
 		l.unpark(p)
 	case isWoken:
 		l.passOn(p.wish)
-		if p.first {
-			l.open(p.lane())
+		if p.hasFinder() {
+			l.open(p.finder)
 		}
 	}
 	l.answer(p, answer{err: cause})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/headroom"
+	"github.com/fairlane-scheduler/fairlane/internal/placement"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -20,26 +21,30 @@ const (
 
 // claimSpot is where a parked claim stands. Guarded by leadership.mu.
 type claimSpot struct {
-	age    uint64 // 0: never parked; lower is older; kept when the claim is woken in vain
-	first  bool   // woken for its lane, not for a job that is known: the lane is looked at again afterwards
+	age    uint64      // 0: never parked; lower is older; kept when the claim is woken in vain
+	finder fsm.LaneRef // the lane that found the job, if it was not woken for a wish; it is looked at again afterwards
 	wish   wish
 	since  time.Time       // parked first
 	parked time.Duration   // until it last went into a batch
 	holder headroom.Holder // that it counts against while it is parked
 }
 
+// hasFinder reports whether the claim was woken because a lane found a job.
+func (s *claimSpot) hasFinder() bool { return s.finder != fsm.LaneRef{} }
+
 // parking holds the claims that wait on the leader. Guarded by leadership.mu.
 //
 // Whenever nothing is on its way (no batch in flight, and no queue, woken, ajar, orphans or rescan), no parked claim would get a job. What keeps it so:
 //   - As long as a job stands in the lines and a parked claim that lies in the index would get it, some claim is woken for its kind: each kind
 //     that becomes ready wakes one, and what comes of that wakes another while jobs of the kind are left, until no claim is found.
-//   - Lanes that were full when they were looked at rest, out of the index. What frees a slot of them, or gives a lane more memory than it lies in
-//     the index with, looks at the lane itself; so does whatever makes jobs claimable that have no kind (rescan), and whatever changes
+//   - Lanes that were full when they were looked at rest, out of the index. What frees a slot of them, or memory of any lane,
+//     looks at the lane itself; so does whatever makes jobs claimable that have no kind (rescan), and whatever changes
 //     what the index does not know of a worker: shared resources, a hold, a back-off (Outcome.Reoffer).
 //   - A lane that was looked at and had something is looked at again after the batch that its claim was in, until it has nothing.
+//   - A lane whose memory or resources were reserved for a woken claim is looked at after the batch, because the claim may not have used them.
 type parking struct {
 	ages     uint64
-	waiters  *scheduler.Waiters
+	waiters  placement.Pool
 	byAge    map[uint64]*pending
 	holders  headroom.Counts[headroom.Holder]
 	sessions map[fsm.SessionID]map[uint32]*parkedLane
@@ -61,7 +66,7 @@ type parking struct {
 
 func newParking() parking {
 	return parking{
-		waiters: scheduler.NewWaiters(), byAge: make(map[uint64]*pending), sessions: make(map[fsm.SessionID]map[uint32]*parkedLane),
+		byAge: make(map[uint64]*pending), sessions: make(map[fsm.SessionID]map[uint32]*parkedLane),
 		numbered: make(map[callID][]*pending),
 	}
 }
@@ -192,7 +197,7 @@ func (l *leadership) park(m *fsm.Machine, p *pending) {
 		l.ages++
 		p.age, p.since = l.ages, time.Now()
 	}
-	p.where, p.wish, p.first = isParked, wish{}, false
+	p.where, p.wish, p.finder = isParked, wish{}, fsm.LaneRef{}
 	l.byAge[p.age] = p
 	if id, numbered := p.id(); numbered {
 		l.numbered[id] = append(l.numbered[id], p)
@@ -286,7 +291,7 @@ func (l *leadership) depart(b *batch, p *pending) {
 type parkedLane struct {
 	ref    fsm.LaneRef
 	claims btree.Map[uint64, *pending] // by age; never empty but within unpark
-	// offer under which it lies in the index. The lane may have less memory by now, but for every job that fits the offer a claim of it was there.
+	// offer when it was parked or last freed; empty if it has been full since it was parked.
 	offer scheduler.Offer
 	// rests: it was full when it was looked at, so it lies not in the index until it is freed of something.
 	rests bool
@@ -314,21 +319,15 @@ func (l *leadership) shelve(x *parkedLane) {
 	if age == x.under {
 		return
 	}
-	l.unshelve(x)
-	if x.under = age; age == 0 {
+	if age == 0 {
+		l.unshelve(x)
 		return
 	}
-	l.waiters.Park(age, x.generous())
-	if x.offer.OnlyUser {
+	if x.under == 0 && x.offer.OnlyUser {
 		l.bound++
 	}
-}
-
-// generous is the lane's offer for the index, which knows only classes of memory. Peek decides.
-func (x *parkedLane) generous() scheduler.Offer {
-	offer := x.offer
-	offer.FreeBytes = scheduler.SizeOf(offer.FreeBytes).Bytes()
-	return offer
+	x.under = age
+	l.waiters.Set(x.ref, age)
 }
 
 // unshelve takes a lane out of the index, until shelve.
@@ -336,25 +335,17 @@ func (l *leadership) unshelve(x *parkedLane) {
 	if x.under == 0 {
 		return
 	}
-	l.waiters.Unpark(x.under)
+	l.waiters.Remove(x.ref)
 	x.under = 0
 	if x.offer.OnlyUser {
 		l.bound--
 	}
 }
 
-// reshelve lets a lane lie in the index under another offer.
+// reshelve returns a lane that has a free slot to the index.
 func (l *leadership) reshelve(x *parkedLane, offer scheduler.Offer) {
-	l.unshelve(x)
 	x.offer, x.rests = offer, false
 	l.shelve(x)
-}
-
-// lower lets a lane, in which a claim finds nothing, lie in the index with the memory that it has now.
-func (l *leadership) lower(m *fsm.Machine, x *parkedLane) {
-	if offer, ok := m.Offer(x.ref.Session, x.ref.Lane); ok && (x.rests || offer.FreeBytes < x.offer.FreeBytes) {
-		l.reshelve(x, offer)
-	}
 }
 
 // rest takes a full lane out of the index, until it is freed of something.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -218,7 +219,7 @@ func (l *leadership) checkParking() error {
 				}
 			}
 			lane.claims.Scan(func(age uint64, p *pending) bool {
-				if l.byAge[age] != p || p.where != isParked || p.age != age || p.lane() != lane.ref || p.first || p.wish.count > 0 {
+				if l.byAge[age] != p || p.where != isParked || p.age != age || p.lane() != lane.ref || p.hasFinder() || p.wish.Count > 0 {
 					wrong("claim %d of %+v is not parked as it should be: %+v", age, lane.ref, p.claimSpot)
 				}
 				if id, ok := p.id(); ok {
@@ -253,8 +254,8 @@ func (l *leadership) checkNoneLeft(m *fsm.Machine) error {
 		if lane.rests && look != fsm.PeekAtCapacity {
 			bad = append(bad, fmt.Errorf("claim %d of %+v rests, and its lane has room", age, lane.ref))
 		}
-		if offer, ok := m.Offer(lane.ref.Session, lane.ref.Lane); ok && lane.offer.FreeBytes < offer.FreeBytes {
-			bad = append(bad, fmt.Errorf("claim %d of %+v lies under %d bytes and has %d", age, lane.ref, lane.offer.FreeBytes, offer.FreeBytes))
+		if ranked, ok := l.waiters.State(m, lane.ref); ok && !reflect.DeepEqual(ranked, m.LaneState(lane.ref)) {
+			bad = append(bad, fmt.Errorf("lane %+v is ranked by %+v and has %+v", lane.ref, ranked, m.LaneState(lane.ref)))
 		}
 	}
 	return errors.Join(bad...)

@@ -209,6 +209,7 @@ func (l *leadership) refuse(b *batch, err error) {
 	for _, r := range b.readers {
 		r <- read{err: ErrNotLeader} // a read did nothing, whatever became of its batch
 	}
+	l.rerank(b)
 	l.rescanAll() // if this leadership goes on, others get what these claims were woken for
 	l.noteRefusal(err)
 	l.flying = nil
@@ -222,21 +223,22 @@ func (l *leadership) settle(b *batch, outcome fsm.Outcome) (answers, queued int)
 	defer l.unlock()
 	queued = l.queued()
 	l.inHandOff, l.flying = false, nil
+	l.rerank(b)
 	l.node.View(func(m *fsm.Machine) {
 		var missed []wish
 		var granted map[wish]bool
 		for i, p := range b.pending {
 			result := outcome.Results[i]
 			switch {
-			case p.wish.count > 0 && !p.wish.grantedBy(result):
+			case p.wish.Count > 0 && !grants(result, &p.wish):
 				missed = append(missed, p.wish)
-			case p.wish.count > 0:
+			case p.wish.Count > 0:
 				if granted == nil {
 					granted = make(map[wish]bool)
 				}
 				granted[p.wish] = true
-			case p.first:
-				l.ajar = append(l.ajar, p.lane())
+			case p.hasFinder():
+				l.ajar = append(l.ajar, p.finder)
 			}
 			if l.keepsWaiting(p, result) {
 				l.park(m, p)

@@ -132,7 +132,7 @@ func (s *stage) round(between func()) (bool, error) {
 	}
 	s.note("batch")
 	for i, p := range b.pending {
-		s.note("    %v age %d wish %+v first %v: %s", p.command, p.age, p.wish, p.first, short(outcome.Results[i]))
+		s.note("    %v age %d wish %+v finder %v: %s", p.command, p.age, p.wish, p.finder, short(outcome.Results[i]))
 	}
 	s.note("  ready %+v freed %+v rescan %v", outcome.Ready, outcome.Freed, outcome.Rescan)
 	between()

@@ -10,28 +10,17 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-const (
-	// wakeTries bounds how many lanes with parked claims are peeked for one job.
-	wakeTries = 1024
-	// rescanStep is how many lanes with parked claims are looked at between two batches when any of them may have something.
-	rescanStep = 256
-)
+// rescanStep is how many lanes with parked claims are looked at between two batches when any of them may have something.
+const rescanStep = 256
 
-// wish is a kind of job for which a parked claim was woken; zero count: none.
-type wish struct {
-	queue, user string
-	size        scheduler.Size
-	kind        string // empty if no worker had a scope when the wish was made
-	affinity    string
-	count       int
-	any         bool // of any user, size and kind
-}
+// wish is a kind of job for which a parked claim was woken; zero Count: none.
+type wish = fsm.Ready
 
-// grantedBy: the claim got a job of the kind for which it was woken. It may have got another one, that its chain prefers.
-func (w wish) grantedBy(result *logv1.Result) bool {
+// grants reports whether a claim got a job of the kind for which it was woken. It may have got another one, that its chain prefers.
+func grants(result *logv1.Result, w *wish) bool {
 	job := result.GetClaim().GetJob()
-	return job != nil && job.GetQueue() == w.queue && (w.any ||
-		job.GetUser() == w.user && scheduler.SizeOf(job.GetMemoryBytes()) == w.size && (w.kind == "" || job.GetKind() == w.kind))
+	return job != nil && job.GetQueue() == w.Queue && (w.Any ||
+		job.GetUser() == w.User && scheduler.SizeOf(job.GetMemoryBytes()) == w.Size && (w.Kind == "" || job.GetKind() == w.Kind))
 }
 
 // wakeFor wakes parked claims for the jobs that a command of the same batch makes.
@@ -44,15 +33,16 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 		if mayStartLater(job) || b.behind(m, job.GetCoordinator()) || m.IsLimited(job) {
 			continue
 		}
-		w := wish{queue: job.GetQueue(), user: job.GetUser(), size: scheduler.SizeOf(job.GetMemoryBytes()), affinity: job.GetLimits().GetAffinity(), count: 1}
-		if w.queue == "" {
-			w.queue = fsm.DefaultQueue
+		w := wish{Queue: job.GetQueue(), User: job.GetUser(), Size: scheduler.SizeOf(job.GetMemoryBytes()), Count: 1,
+			MemoryBytes: job.GetMemoryBytes(), Needs: job.GetLimits().GetNeeds(), Affinity: job.GetLimits().GetAffinity()}
+		if w.Queue == "" {
+			w.Queue = fsm.DefaultQueue
 		}
 		if byKind {
-			w.kind = job.GetKind()
+			w.Kind = job.GetKind()
 		}
 		// The job is not there yet, so nothing is what a claim with room for it finds.
-		p := l.oldest(m, w, m.ScopesFor(w.queue, w.user, w.kind), func(lane fsm.LaneRef, found fsm.Peek) bool {
+		p := l.place(m, &w, m.ScopesFor(w.Queue, w.User, w.Kind), func(lane fsm.LaneRef, found fsm.Peek) bool {
 			return (found == fsm.PeekNothing || found == fsm.PeekJob) && !m.Refuses(lane, job)
 		})
 		if p == nil {
@@ -89,63 +79,59 @@ func (b *batch) behind(m *fsm.Machine, coordinator string) bool {
 	return false
 }
 
-// oldest parked claim, of a worker with one of these scopes, that can take such a job and whose look at the machine is good.
-func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) (found *pending) {
-	if w.affinity != "" {
-		if found = l.oldestWarm(m, w, good); found != nil {
-			return found
+// place returns a parked claim of the best lane for a job, or nil, and reserves room for the job there. Only workers with one of the scopes
+// count, and lanes for which good is true.
+func (l *leadership) place(m *fsm.Machine, job *wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) *pending {
+	var full []fsm.LaneRef
+	choice := l.waiters.Choose(m, job, scopes, func(ref fsm.LaneRef) bool {
+		look := m.Peek(ref.Session, ref.Lane)
+		if look == fsm.PeekAtCapacity {
+			full = append(full, ref)
 		}
+		return good(ref, look)
+	})
+	for _, ref := range full {
+		l.rest(l.lane(ref))
 	}
-	var passed []*parkedLane
-	for tries := 0; ; tries++ {
-		age, ok := l.waiters.WakeOf(scopes, w.queue, w.user, w.size)
-		if !ok {
-			break
-		}
-		if tries == wakeTries {
-			l.rescanAll() // a few at a time, between batches
-			break
-		}
-		p := l.byAge[age]
-		lane := l.lane(p.lane())
-		look := m.Peek(lane.ref.Session, lane.ref.Lane)
-		if good(lane.ref, look) {
-			found = p
-			break
-		}
-		if look == fsm.PeekAtCapacity { // it comes back when the lane is freed of something
-			l.rest(lane)
-			continue
-		}
-		l.unshelve(lane)
-		passed = append(passed, lane)
+	if choice.GaveUp {
+		l.rescanAll() // a few at a time, between batches
 	}
-	for _, lane := range passed {
-		l.shelve(lane)
-		l.lower(m, lane)
+	if !choice.Found {
+		return nil
 	}
-	return found
+	l.waiters.Reserve(choice.Lane, job)
+	return l.lane(choice.Lane).oldest()
 }
 
-// oldestWarm is oldest among the workers that are warm for the affinity of such a job.
-func (l *leadership) oldestWarm(m *fsm.Machine, w wish, good func(fsm.LaneRef, fsm.Peek) bool) (found *pending) {
-	tries := 0
-	m.WarmFor(w.affinity, func(session fsm.SessionID) bool {
-		for _, lane := range l.sessions[session] {
-			if p := lane.oldest(); !lane.rests && (found == nil || p.age < found.age) && lane.takes(w) &&
-				good(lane.ref, m.Peek(lane.ref.Session, lane.ref.Lane)) {
-				found = p
+// placeReady is place for a job that is pending. A wish for any job goes by the queue's next job, if some lane can take that.
+func (l *leadership) placeReady(m *fsm.Machine, w *wish, scopes []*scheduler.Scope) *pending {
+	if w.Any {
+		if next, found := m.NextIn(w.Queue); found {
+			if p := l.place(m, &next, m.ScopesFor(next.Queue, next.User, next.Kind), finds); p != nil {
+				return p
 			}
 		}
-		tries++
-		return tries < wakeTries
-	})
-	return found
+	}
+	return l.place(m, w, scopes, finds)
 }
 
-// takes reports whether the index would offer such a job to the lane.
-func (x *parkedLane) takes(w wish) bool {
-	return x.generous().Takes(w.queue, w.user, w.size) && x.offer.Scope.Has(w.queue, w.user, w.kind)
+// rerank ends the reservations for a batch, and tells the index which workers may have started a job in it.
+func (l *leadership) rerank(b *batch) {
+	for _, ref := range l.waiters.Release() {
+		if l.lane(ref) != nil {
+			l.open(ref)
+		}
+	}
+	if l.waiters.Len() == 0 {
+		return
+	}
+	for _, p := range b.pending {
+		if p.claim != nil {
+			l.waiters.Changed(p.lane().Session)
+		} else if finish := p.command.GetFinish(); finish != nil {
+			l.waiters.Changed(fsm.SessionID(finish.GetSession()))
+		}
+	}
 }
 
 // finds is the look of a claim that would get a job now.
@@ -168,6 +154,9 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 		}
 	}
 	for _, freed := range outcome.Freed {
+		l.waiters.Changed(freed.Session)
+	}
+	for _, freed := range outcome.Freed {
 		l.reoffer(m, freed)
 	}
 	slices.Sort(outcome.Reoffer)
@@ -176,7 +165,7 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 	}
 	l.rouseAjar(m)
 	for _, r := range outcome.Ready {
-		l.wakeReady(m, wish{queue: r.Queue, user: r.User, size: r.Size, kind: r.Kind, affinity: r.Affinity, count: r.Count, any: r.Any})
+		l.wakeReady(m, r)
 	}
 	for _, w := range missed {
 		l.wakeReady(m, w)
@@ -188,20 +177,20 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 }
 
 func (l *leadership) wakeReady(m *fsm.Machine, w wish) {
-	scopes := m.Finders(fsm.Ready{Queue: w.queue, User: w.user, Size: w.size, Kind: w.kind, Any: w.any})
+	scopes := m.Finders(w)
 	if len(scopes) == 0 {
 		return
 	}
-	if w.any && l.bound > 0 {
+	if w.Any && l.bound > 0 {
 		l.rescanAll() // the index knows no "any user" for workers that serve one
 	}
-	for range w.count {
-		p := l.oldest(m, w, scopes, finds)
+	for range w.Count {
+		p := l.placeReady(m, &w, scopes)
 		if p == nil {
 			return
 		}
 		one := w
-		one.count = 1
+		one.Count = 1
 		l.rouse(p, one)
 	}
 }
@@ -216,23 +205,22 @@ func (l *leadership) wakeLeft(m *fsm.Machine, granted map[wish]bool) {
 		delete(granted, p.wish)
 	}
 	kinds := slices.SortedFunc(maps.Keys(granted), func(a, b wish) int {
-		return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.user, b.user), cmp.Compare(a.size, b.size), cmp.Compare(a.kind, b.kind),
-			cmp.Compare(a.affinity, b.affinity))
+		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.User, b.User), cmp.Compare(a.MemoryBytes, b.MemoryBytes), cmp.Compare(a.Kind, b.Kind),
+			cmp.Compare(a.Affinity, b.Affinity), cmp.Compare(a.Needs, b.Needs))
 	})
 	for _, w := range kinds {
 		l.wakeReady(m, w)
 	}
 }
 
-// reoffer a lane that has more room than before. If it did not rest, and has no more memory than it lies in the index with, its claims were
-// there for every job that they could take by now.
+// reoffer a lane in which a job has ended. If it did not rest and has no memory budget, it can take no more than before.
 func (l *leadership) reoffer(m *fsm.Machine, freed fsm.LaneRef) {
 	lane := l.lane(freed)
-	if lane == nil {
+	if lane == nil || !lane.rests && !lane.offer.Limited {
 		return
 	}
 	offer, ok := m.Offer(freed.Session, freed.Lane)
-	if !ok || !lane.rests && offer.FreeBytes <= lane.offer.FreeBytes { // not ok: it is full again, or its claims were told of its end
+	if !ok { // it is full again, or its claims were told of its end
 		return
 	}
 	l.reshelve(lane, offer)
@@ -251,21 +239,28 @@ func (l *leadership) reofferAll(m *fsm.Machine, session fsm.SessionID) {
 
 func olderClaimFirst(a, b *parkedLane) int { return cmp.Compare(a.oldest().age, b.oldest().age) }
 
-// rouseLane wakes the oldest claims of a lane, so many, if one of them would get a job. How many jobs there are is not known; so each of them has
-// two more woken while there are any, and few go into a batch in vain. A lane that has nothing lies in the index with what it has by now: what
-// it has more of later is looked at then.
+// rouseLane wakes up to count claims if a lane would get a job: its own, or those of lanes that suit the job better. How many jobs there are is
+// not known; so each of them has two more woken while there are any, and few go into a batch in vain.
 func (l *leadership) rouseLane(m *fsm.Machine, lane *parkedLane, count int) {
-	switch m.Peek(lane.ref.Session, lane.ref.Lane) {
-	case fsm.PeekAtCapacity:
-		l.rest(lane)
-	case fsm.PeekJob:
-		for range min(count, lane.claims.Len()) {
-			p := lane.oldest()
-			l.rouse(p, wish{})
-			p.first = true
+	if lane.claims.Len() == 0 { // they were woken for another lane of its worker
+		return
+	}
+	job, found := m.NextFor(lane.ref)
+	if !found {
+		offer, hasSlot := m.Offer(lane.ref.Session, lane.ref.Lane)
+		if !hasSlot {
+			l.rest(lane)
+		} else if lane.rests {
+			l.reshelve(lane, offer)
 		}
-	case fsm.PeekNothing:
-		l.lower(m, lane)
+		return
+	}
+	for range min(count, lane.claims.Len()) {
+		best := l.waiters.Instead(m, lane.ref, &job)
+		l.waiters.Reserve(best, &job)
+		p := l.lane(best).oldest()
+		l.rouse(p, wish{})
+		p.finder = lane.ref
 	}
 }
 
@@ -312,7 +307,7 @@ func (l *leadership) nextRescan() (step []fsm.LaneRef) {
 
 // passOn the wish of a woken claim that takes nothing. The caller holds mu.
 func (l *leadership) passOn(w wish) {
-	if w.count > 0 {
+	if w.Count > 0 {
 		l.orphans = append(l.orphans, w)
 		poke(l.work)
 	}
@@ -331,6 +326,7 @@ func (l *leadership) rouseAjar(m *fsm.Machine) {
 
 // look for takers of what is left over, and at the next lanes of a rescan.
 func (l *leadership) look(m *fsm.Machine) {
+	l.waiters.Refresh(m)
 	l.rouseAjar(m)
 	orphans := l.orphans
 	l.orphans = nil

@@ -101,7 +101,7 @@ func TestAWishIsPassedOn(t *testing.T) {
 	w.unseen(n, "one", "two")
 	l := n.leading.Load()
 	l.mu.Lock()
-	l.rouse(l.byAge[1], wish{queue: "one", user: "ana", count: 1})
+	l.rouse(l.byAge[1], wish{Queue: "one", User: "ana", Count: 1})
 	poke(l.work)
 	l.mu.Unlock()
 	both.wait(t)
@@ -117,8 +117,8 @@ func TestAWishIsPassedOn(t *testing.T) {
 // A claim that was woken, for a job or for the room of its lane, leaves before the next batch: another one is woken in its place.
 func TestAnAbandonedWakeIsPassedOn(t *testing.T) {
 	for name, wake := range map[string]func(*pending){
-		"for a job":  func(p *pending) { p.wish = wish{queue: "default", user: "ana", count: 1} },
-		"for a lane": func(p *pending) { p.first = true },
+		"for a job":  func(p *pending) { p.wish = wish{Queue: "default", User: "ana", Count: 1} },
+		"for a lane": func(p *pending) { p.finder = p.lane() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, raftstore.WAL, 1, nil)

@@ -3,7 +3,6 @@
 // # Overview
 //
 // Board holds all waiting jobs; Next finds the one for an Offer, which is what a lane can take now.
-// Waiters holds the claims that found nothing, and says which of them a new job should wake.
 // ParseLanes reads the lanes of a worker, such as "fast_lane:1 manual>*:4".
 //
 // The package is pure: no clock, no randomness, no goroutine, no lock, no I/O. Who was served when,

@@ -15,6 +15,8 @@ import (
 // looks at the tops of a few heaps, however many claims are parked.
 //
 // One caller at a time.
+//
+// Deprecated: The leader no longer uses it, because it chooses a lane by fit and load, not only by age.
 type Waiters struct {
 	parked   map[uint64][]*slip
 	shelves  map[shelfKey]*shelf             // of workers without a scope

@@ -70,23 +70,37 @@ type member struct {
 // Len returns the number of lanes.
 func (p *Pool) Len() int { return p.size }
 
+// State returns the state by which a lane is ranked, or false if it is not in the pool.
+func (p *Pool) State(m Machine, ref fsm.LaneRef) (fsm.LaneState, bool) {
+	p.Refresh(m)
+	if x := p.find(ref); x != nil {
+		return x.LaneState, true
+	}
+	return fsm.LaneState{}, false
+}
+
+func (p *Pool) find(ref fsm.LaneRef) *lane {
+	x := p.workers[ref.Session]
+	for x != nil && x.ref != ref {
+		x = x.sibling
+	}
+	return x
+}
+
 // Set adds a lane, or changes the age of its oldest claim. Ages are positive and unique, and a lower
 // age is older.
 func (p *Pool) Set(ref fsm.LaneRef, age uint64) {
-	first := p.workers[ref.Session]
-	for x := first; x != nil; x = x.sibling {
-		if x.ref == ref {
-			p.unsort(x)
-			x.age = age
-			return
-		}
+	if x := p.find(ref); x != nil {
+		p.unsort(x)
+		x.age = age
+		return
 	}
 	if p.workers == nil {
 		p.workers, p.groups = map[fsm.SessionID]*lane{}, map[groupKey]*group{}
 	}
 	p.added++
 	p.size++
-	x := &lane{ref: ref, age: age, priority: scramble(p.added), sibling: first, stale: true, regroup: true}
+	x := &lane{ref: ref, age: age, priority: scramble(p.added), sibling: p.workers[ref.Session], stale: true, regroup: true}
 	p.workers[ref.Session] = x
 	p.unsorted = append(p.unsorted, x)
 }
