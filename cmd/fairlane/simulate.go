@@ -29,17 +29,25 @@ type simulateFlags struct {
 func newSimulateCmd(a *app) *cobra.Command {
 	var f simulateFlags
 	cmd := &cobra.Command{
-		Use: "simulate FILE", Short: "Simulate a recorded workload with different settings or workers", Args: cobra.ExactArgs(1),
-		Long: `Replay a trace (see "fairlane trace") and report how long jobs waited and how busy the lanes were.
+		Use: "simulate FILE", Short: "Simulate a job list or a trace with different settings or workers", Args: cobra.ExactArgs(1),
+		Long: `Report how long jobs would wait with the given workers and settings. The cluster's own state machine
+makes every decision, offline. See docs/simulate.md for what the model leaves out.
 
-If you change settings, lanes or workers, the command also simulates the same period with those
-changes. The same jobs arrive at the same times and run for as long as they originally did, and the
-cluster's own state machine makes every decision. See docs/simulate.md for what the model leaves out.
+FILE can be a job list in CSV or JSON Lines, such as another scheduler's export; - is stdin. It needs
+an arrival and a run time for each job, as in the header arrival_s,user,run_s,gpus. Use --field for
+other column names: the fields are arrival, run (or start and end), user, needs, needs.RESOURCE,
+memory, cost, queue and affinity. Describe the workers with --worker, --count and --resources. The
+report shows the waits by user and by size, beside first come, first served (the mode fifo).
+
+FILE can be a trace (see "fairlane trace"). Without changes, the report shows what was recorded.
+With changes, it compares two simulations of the recorded jobs: one without them and one with them.
 
 FILE can also be a backup from "fairlane snapshot save", to simulate its backlog. A backup has no
 run times, so pass --run. A change to a worker, queue or user that is not in FILE causes a warning,
 and a change to an unknown limit is rejected.`,
-		Example: `  fairlane simulate friday.trace
+		Example: `  fairlane simulate jobs.csv --worker 'pool=*:8' --count pool=44 --resources pool=gpu=8 --set default_mode=share
+  fairlane simulate calls.jsonl --worker 'api=*:200' --set-limit llm:cost_rate=600000/1m --set-queue default:limited_by=llm
+  fairlane simulate friday.trace
   fairlane simulate friday.trace --lanes 'w1=fast_lane:1 manual>*:8' --set-queue manual:max_running_per_user=2
   fairlane simulate friday.trace --without-recorded --worker 'a=*:4' --worker 'b=*:4' --order 20
   fairlane simulate friday.trace --memory '*=24GiB' --resources '*=gpu=2' --set hold_after=10s
@@ -68,6 +76,7 @@ and a change to an unknown limit is rejected.`,
 		if err != nil {
 			return &exitError{exitUsage, err}
 		}
+		o.Progress = a.simulationProgress()
 		isList, err := f.list.isList(args[0], len(o.Changes.Workers) > 0)
 		switch {
 		case err != nil:
@@ -84,8 +93,26 @@ and a change to an unknown limit is rejected.`,
 	return cmd
 }
 
+// simulationProgress shows a bar on a terminal, and otherwise an occasional line.
+func (a *app) simulationProgress() func(side string, done, total int) {
+	bar, shown := newProgressBar(a), time.Now()
+	return func(side string, done, total int) {
+		switch since := time.Since(shown); {
+		case bar.visible() && since >= barInterval:
+			bar.erase()
+			bar.draw(uint64(done), uint64(total), " "+side)
+		case since >= lineInterval:
+			a.note("%s: %d%% done", side, 100*done/max(total, 1))
+		default:
+			return
+		}
+		shown = time.Now()
+	}
+}
+
 func (a *app) simulateRecording(ctx context.Context, path string, o simulate.Options) error {
 	report, err := simulate.Run(ctx, path, o)
+	newProgressBar(a).erase()
 	if trace.IsOtherFile(err) {
 		return fmt.Errorf("%s is neither a trace nor a backup, or it is compressed. If it is a job list, add workers, as in %s, and for a pipe also --format", path, poolExample)
 	}
@@ -154,18 +181,37 @@ func (f simulateFlags) options() (o simulate.Options, err error) {
 	)
 }
 
-// sideRow pairs what was recorded with what was simulated; nil: it is on one side alone.
+// sideRow pairs the rows of two sides; one is nil if only the other side has it.
 type sideRow[T any] struct{ before, after *T }
 
 func simulateTable(w io.Writer, r *simulate.Report) {
 	row(w, "replay", fmt.Sprintf("index %d to %d, %d batches, %s", r.Replay.FromIndex, r.Replay.ToIndex, r.Replay.Batches, digestText(r.Replay.DigestEqual != nil)))
-	row(w)
-	sides := []*simulate.Side{&r.Recorded}
-	names := []any{"TOTAL", "RECORDED"}
-	if r.Simulated != nil {
-		sides, names = append(sides, r.Simulated), append(names, "SIMULATED")
+	switch {
+	case r.Baseline != nil:
+		row(w, "baseline", "the same simulation without the changes")
+		if r.Baseline.Waiting+r.Simulated.Waiting > 0 {
+			row(w, "note", "jobs that are still pending count with their wait so far")
+		}
+		if r.Baseline.Refused != r.Simulated.Refused || r.Baseline.Expired != r.Simulated.Expired {
+			row(w, "note", "the sides ran different jobs: the waits leave out those that were rejected or expired")
+		}
+		sideTables(w, []any{"BASELINE", "SIMULATED"}, r.Baseline, r.Simulated)
+	case r.Resimulated != nil:
+		sideTables(w, []any{"RECORDED", "SIMULATED"}, &r.Recorded, r.Resimulated)
+		if r.Simulated.Claims != r.Resimulated.Claims || r.Simulated.Running != r.Resimulated.Running {
+			sideTables(w, []any{"SIMULATED FOR " + seconds(r.Simulated.ToMs-r.Simulated.FromMs)}, r.Simulated)
+		}
+	case r.Simulated != nil:
+		sideTables(w, []any{"SIMULATED"}, r.Simulated)
+	default:
+		sideTables(w, []any{"RECORDED"}, &r.Recorded)
 	}
-	row(w, names...)
+}
+
+// sideTables prints one side, or two that cover the same period.
+func sideTables(w io.Writer, names []any, sides ...*simulate.Side) {
+	row(w)
+	row(w, append([]any{"TOTAL"}, names...)...)
 	total := func(name string, value func(*simulate.Side) string) {
 		cells := []any{name}
 		for _, s := range sides {
@@ -173,14 +219,19 @@ func simulateTable(w io.Writer, r *simulate.Report) {
 		}
 		row(w, cells...)
 	}
-	total("makespan", func(s *simulate.Side) string { return seconds(s.MakespanMs) })
+	total("makespan", func(s *simulate.Side) string {
+		if len(sides) > 1 && s.Waiting+s.Running > 0 {
+			return ">" + seconds(s.MakespanMs)
+		}
+		return seconds(s.MakespanMs)
+	})
 	total("jobs", func(s *simulate.Side) string { return fmt.Sprint(s.Jobs) })
 	total("claims", func(s *simulate.Side) string { return fmt.Sprint(s.Claims) })
 	total("mean wait", func(s *simulate.Side) string { return seconds(s.Wait.MeanMs) })
 	total("longest wait", func(s *simulate.Side) string { return seconds(s.Wait.MaxMs) })
 	total("still waiting", func(s *simulate.Side) string { return fmt.Sprint(s.Waiting) })
 	total("still running", func(s *simulate.Side) string { return fmt.Sprint(s.Running) })
-	if r.Simulated != nil && r.Simulated.Refused > 0 {
+	if slices.ContainsFunc(sides, func(s *simulate.Side) bool { return s.Refused > 0 }) {
 		total("rejected", func(s *simulate.Side) string { return fmt.Sprint(s.Refused) })
 	}
 	if slices.ContainsFunc(sides, func(s *simulate.Side) bool { return s.Expired > 0 }) {
@@ -190,14 +241,14 @@ func simulateTable(w io.Writer, r *simulate.Report) {
 		total("affinity loads", func(s *simulate.Side) string { return fmt.Sprint(s.Loads) })
 	}
 	var after simulate.Side
-	if r.Simulated != nil {
-		after = *r.Simulated
+	if len(sides) > 1 {
+		after = *sides[1]
 	}
-	waitTable(w, "QUEUE", r.Recorded.Queues, after.Queues)
-	waitTable(w, "USER", r.Recorded.Users, after.Users)
-	laneTable(w, "UTILIZATION", r.Recorded.Lanes, after.Lanes)
+	waitTable(w, "QUEUE", sides[0].Queues, after.Queues)
+	waitTable(w, "USER", sides[0].Users, after.Users)
+	laneTable(w, "UTILIZATION", sides[0].Lanes, after.Lanes)
 	for i, s := range sides {
-		orderTable(w, fmt.Sprint(names[i+1]), s)
+		orderTable(w, fmt.Sprint(names[i]), s)
 	}
 }
 
@@ -217,7 +268,7 @@ func pair[T any](before, after []T, key func(*T) string) (rows []sideRow[T]) {
 	return rows
 }
 
-// both sides' values in one cell: the recorded one, and behind an arrow the simulated one.
+// both sides' values in one cell: the first, an arrow and the second.
 func both[T any](r sideRow[T], value func(*T) string) string {
 	switch {
 	case r.after == nil:

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -94,20 +93,8 @@ func (a *app) simulateList(ctx context.Context, path string, f *jobListFlags, o 
 	if err != nil {
 		return err
 	}
-	bar, shown := newProgressBar(a), time.Now()
-	report, err := simulate.RunList(ctx, list, o, func(done, total int) {
-		switch since := time.Since(shown); {
-		case bar.visible() && since >= barInterval:
-			bar.erase()
-			bar.draw(uint64(done), uint64(total), " runs")
-		case since >= lineInterval:
-			a.note("simulated %d%%", 100*done/total)
-		default:
-			return
-		}
-		shown = time.Now()
-	})
-	bar.erase()
+	report, err := simulate.RunList(ctx, list, o)
+	newProgressBar(a).erase()
 	if err != nil {
 		return err
 	}

@@ -18,8 +18,8 @@ import (
 
 const validUnits = "times take ns, us, ms, s, m, h or d, and memory takes B, KiB, MiB or GiB"
 
-// centuryMs is beyond any run time or Unix time, so a larger number has the wrong unit.
-const centuryMs = 100 * 365 * 24 * 3600 * 1000
+// CenturyMs is beyond any run time or Unix time, so a larger number has the wrong unit.
+const CenturyMs = 100 * 365 * 24 * 3600 * 1000
 
 var (
 	millisPer = map[string]float64{
@@ -128,7 +128,7 @@ func duration(text, unit string) (int64, error) {
 	switch ms := math.Round(n * millisPer[unit]); {
 	case n < 0:
 		return 0, errors.New("a time cannot be negative")
-	case ms > centuryMs:
+	case ms > CenturyMs:
 		return 0, errors.New("that is more than 100 years, so check the unit, which --field FIELD=COLUMN:UNIT sets")
 	default:
 		return int64(ms), nil

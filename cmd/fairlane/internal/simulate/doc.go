@@ -8,6 +8,9 @@
 // with the same state, with the changes made: the jobs come at their recorded instants, virtual workers claim and finish. Every decision
 // is made by fsm.Machine; there is no second scheduler here. The same observer watches both.
 //
+// A change is compared with a second simulation without it, not with the recording (compare.go).
+// RunList drives the same engine through a list of jobs instead of a trace (list.go).
+//
 // # The model
 //
 //   - Jobs come at the recorded instants, with their payloads, priorities, delays and limits. Jobs that were retried by hand come as new
@@ -33,7 +36,7 @@
 // # The clock
 //
 // Virtual: it jumps from one instant at which something happens to the next. While a claim lives it goes by one second at most, because
-// the machine's lease clock moves no further in one batch.
+// the machine's lease clock moves no further in one batch. A list skips those steps.
 //
 // # Determinism
 //

@@ -35,6 +35,8 @@ type engine struct {
 	until   int64 // wall clock; 0: no limit
 	obs     *observer
 
+	progress func(done, total int)
+
 	now      int64
 	step     int // next of h.steps
 	nextBeat int64
@@ -49,6 +51,7 @@ type engine struct {
 	overdue []*retry            // those whose job has finished since
 	signals map[uint64][]string // by the recorded child that has yet to be enqueued
 	workers map[uint64]*worker  // by simulated session
+	names   nameSet             // of workers
 	byOld   map[uint64]*worker  // by recorded session
 	nonce   uint64              // of the last one that registered
 	leaving []*worker
@@ -130,6 +133,7 @@ func (e *engine) simulate(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		e.progress(e.step+e.obs.claims, len(e.h.steps)+e.obs.claims+e.waiting())
 		next, ok := e.next()
 		if !ok {
 			return nil

@@ -83,8 +83,12 @@ func (c *Changes) checkLimits(recorded map[string]bool) error {
 	}
 	for _, l := range c.Limits {
 		if name := l.GetName(); !recorded[name] && !slices.Contains(added, name) {
+			others := ""
+			if len(recorded) > 0 {
+				others = fmt.Sprintf(", only %q", sorted(recorded))
+			}
 			return &RefusedError{"the change of limit " + strconv.Quote(name), fmt.Sprintf(
-				"the trace has no such limit, only %q; to try a new one, also pass --set-queue QUEUE:limited_by=%s", sorted(recorded), name)}
+				"the file has no such limit%s; to try a new one, also pass --set-queue QUEUE:limited_by=%s, with a queue such as default", others, name)}
 		}
 	}
 	return nil

@@ -25,8 +25,7 @@ const (
 
 // RunList simulates a list of jobs on a new cluster that has the workers and settings of o.Changes,
 // and again with every queue in the mode fifo. Both sides run every job once, or RunList fails.
-// It calls progress often, with the finished jobs of both sides.
-func RunList(ctx context.Context, list *joblist.List, o Options, progress func(done, total int)) (*ListReport, error) {
+func RunList(ctx context.Context, list *joblist.List, o Options) (*ListReport, error) {
 	h := listHistory(list.Jobs)
 	if err := o.Changes.checkForList(); err != nil {
 		return nil, err
@@ -34,14 +33,14 @@ func RunList(ctx context.Context, list *joblist.List, o Options, progress func(d
 	report := &ListReport{Input: list, Baseline: baselineText, Warnings: o.Changes.unknownNames(h, nil)}
 	groups := groupJobs(list.Jobs)
 	report.UseOf, report.MeanUseMs = groups.resource, groups.meanUseMs
+	names := []string{"simulation", "baseline"}
 	for i, side := range []*ListSide{&report.Simulated, &report.FCFS} {
-		e, err := newEngine(h, Options{Changes: o.Changes.forList(side == &report.FCFS), Order: math.MaxInt})
+		e, err := newEngine(h, Options{Changes: o.Changes.forList(side == &report.FCFS), Order: math.MaxInt, Progress: o.Progress}, names[i])
 		if err != nil {
 			return nil, err
 		}
 		r := &listRun{engine: e, jobs: list.Jobs, shares: e.changes.usesShares()}
-		err = r.runAll(ctx, func(done int) { progress(i*len(list.Jobs)+done, 2*len(list.Jobs)) })
-		if err != nil {
+		if err := r.runAll(ctx); err != nil {
 			return nil, err
 		}
 		*side = groups.side(e.obs, o.Order)
@@ -69,7 +68,7 @@ type listRun struct {
 	unbeat  int  // instants since the last heartbeats
 }
 
-func (r *listRun) runAll(ctx context.Context, progress func(done int)) error {
+func (r *listRun) runAll(ctx context.Context) error {
 	r.now, r.beat, r.nextBeat = listStartMs, foreverMs, foreverMs
 	if err := r.prepare(); err != nil {
 		return err
@@ -91,7 +90,7 @@ func (r *listRun) runAll(ctx context.Context, progress func(done int)) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		progress(r.obs.claims - len(r.live))
+		r.progress(r.obs.claims-len(r.live), len(r.jobs))
 	}
 	return nil
 }
@@ -100,8 +99,8 @@ func (r *listRun) nextArrival() int64 { return listStartMs + r.jobs[r.arrived].A
 
 // advance moves to an instant, at which runs end, then jobs arrive, and then idle workers claim.
 func (r *listRun) advance(to int64) error {
-	if to > foreverMs/4 {
-		return &RefusedError{"the list", "its jobs would take thousands of years; check the unit of the run times"}
+	if to-listStartMs > joblist.CenturyMs {
+		return &RefusedError{"the list", "its jobs would take more than 100 years; add workers, or check the unit of the run times"}
 	}
 	if err := r.chargeShares(to); err != nil {
 		return err

@@ -88,7 +88,7 @@ func (s nameSet) check(what string, names ...string) (warnings []string) {
 		if near, ok := config.Nearest(name, known); ok {
 			hint = fmt.Sprintf("did you mean %q?", near)
 		} else if len(known) == 0 {
-			hint = "the recording has none"
+			hint = "the file has none"
 		}
 		if warnings = append(warnings, fmt.Sprintf("a change names %q, but no %s has that name; %s", name, what, hint)); len(warnings) == maxListedNames {
 			break

@@ -93,8 +93,9 @@ type observer struct {
 
 // waits of one queue or user, in ms.
 type waits struct {
-	list []int64
-	jobs map[uint64]bool
+	list    []int64
+	pending []int64 // so far, of the jobs that still wait at the end
+	jobs    map[uint64]bool
 }
 
 func newObserver(mostOrder int) *observer {

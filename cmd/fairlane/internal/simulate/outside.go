@@ -210,7 +210,7 @@ func (e *engine) registerPool(w Worker) error {
 // register a virtual worker like this one. If one of its name still has jobs to end, it gets another name.
 func (e *engine) register(like *workerLife) error {
 	free := like.name
-	for n := 2; slices.ContainsFunc(e.names(), func(taken string) bool { return taken == free }); n++ {
+	for n := 2; e.names[free]; n++ {
 		free = like.name + "~" + strconv.Itoa(n)
 	}
 	e.nonce++
@@ -233,19 +233,11 @@ func (e *engine) add(recorded uint64, w *worker, lanes []*logv1.Lane) {
 	for i, l := range lanes {
 		w.lanes = append(w.lanes, &lane{of: w, at: uint32(i), slots: int(l.GetSlots())})
 	}
-	e.workers[w.session] = w
+	e.workers[w.session], e.names[w.name] = w, true
 	if recorded != 0 {
 		e.byOld[recorded] = w
 	}
 	e.touched = append(e.touched, w.lanes...)
-}
-
-func (e *engine) names() []string {
-	names := make([]string, 0, len(e.workers))
-	for _, w := range e.workers {
-		names = append(names, w.name)
-	}
-	return names
 }
 
 // drain a worker, or take it back.
@@ -265,6 +257,7 @@ func (e *engine) depart() error {
 			return false
 		}
 		delete(e.workers, w.session)
+		delete(e.names, w.name)
 		list = append(list, &logv1.Command{Op: &logv1.Command_Deregister{Deregister: &logv1.Deregister{Session: w.session}}})
 		return true
 	})

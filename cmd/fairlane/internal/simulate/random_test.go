@@ -117,7 +117,7 @@ func TestRandomHistories(t *testing.T) {
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			e, err := newEngine(h, o)
+			e, err := newEngine(h, o, "")
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
@@ -126,8 +126,9 @@ func TestRandomHistories(t *testing.T) {
 			}
 			checkEngine(t, e, seed, name)
 			first := Report{Replay: replayOf(summary), Recorded: seen.side(seen.left, 0)}
-			side := e.obs.side(e.waiting(), e.refused)
-			first.Simulated = &side
+			if err := first.compare(t.Context(), e, o); err != nil {
+				t.Fatalf("seed %d, %s: %v", seed, name, err)
+			}
 			a, _ := json.Marshal(first)
 			second, err := Run(t.Context(), path, o)
 			if err != nil {

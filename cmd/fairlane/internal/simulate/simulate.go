@@ -25,6 +25,8 @@ type Options struct {
 	UntilMs int64
 	// Order is how many of the first claims are listed.
 	Order int
+	// Progress is called often while a side is simulated. The total can grow. It can be nil.
+	Progress func(side string, done, total int)
 }
 
 // Run reads a trace (or a plain snapshot), replays it as it was, and lives through its time again with the changes. Errors:
@@ -42,23 +44,18 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 		return nil, err
 	}
 	report.Warnings = o.Changes.unknownNames(h, seen.workers)
-	e, err := newEngine(h, o)
-	if err == nil {
-		err = e.simulate(ctx)
-	}
+	e, err := rerun(ctx, h, o, "simulation", 0)
 	if err != nil && len(report.Warnings) > 0 { // a typo may be the cause, as when an unknown queue is paused
 		err = fmt.Errorf("%w. Note that %s", err, report.Warnings[0])
 	}
 	if err != nil {
 		return nil, err
 	}
-	side := e.obs.side(e.waiting(), e.refused)
-	report.Simulated = &side
-	return report, nil
+	return report, report.compare(ctx, e, o)
 }
 
-// newEngine on the state with which the trace begins.
-func newEngine(h *history, o Options) (*engine, error) {
+// newEngine on the state with which the trace begins. The name is for Options.Progress.
+func newEngine(h *history, o Options, name string) (*engine, error) {
 	state, into := io.Pipe()
 	defer state.Close()
 	go func() {
@@ -72,7 +69,12 @@ func newEngine(h *history, o Options) (*engine, error) {
 	e := &engine{
 		m: m, h: h, changes: &o.Changes, run: o.RunMs, obs: newObserver(o.Order), beat: beatEvery, nonce: firstNonce,
 		ids: map[uint64]uint64{}, former: map[uint64]uint64{}, done: map[uint64]int{}, live: map[uint64]*task{},
-		workers: map[uint64]*worker{}, byOld: map[uint64]*worker{}, early: map[uint64][]*retry{}, signals: map[uint64][]string{},
+		names: nameSet{}, workers: map[uint64]*worker{}, byOld: map[uint64]*worker{}, early: map[uint64][]*retry{}, signals: map[uint64][]string{},
+	}
+	e.progress = func(done, total int) {
+		if o.Progress != nil {
+			o.Progress(name, done, total)
+		}
 	}
 	for _, id := range h.retries {
 		e.ids[id] = 0 // until the simulation has created it
@@ -87,6 +89,11 @@ func newEngine(h *history, o Options) (*engine, error) {
 type Report struct {
 	Replay   Replay `json:"replay"`
 	Recorded Side   `json:"recorded"`
+	// Resimulated is the counterpart of Recorded: a simulation without changes that ends when the
+	// recording does. It is missing if there are changes.
+	Resimulated *Side `json:"resimulated,omitempty"`
+	// Baseline is the counterpart of Simulated, without the changes. It is missing if there are none.
+	Baseline *Side `json:"baseline,omitempty"`
 	// Simulated is missing when nothing was changed and no simulation was asked for.
 	Simulated *Side `json:"simulated,omitempty"`
 	// Warnings name the changes to something that the recording does not have.
@@ -179,10 +186,11 @@ func (o *observer) side(waiting, refused int) Side {
 
 func (w *waits) sum(name string) Waits {
 	out := Waits{Name: name, Jobs: len(w.jobs), Claims: len(w.list)}
-	if len(w.list) == 0 {
+	list := slices.Concat(w.list, w.pending)
+	if len(list) == 0 {
 		return out
 	}
-	list := slices.Sorted(slices.Values(w.list))
+	slices.Sort(list)
 	total := int64(0)
 	for _, ms := range list {
 		total += ms
