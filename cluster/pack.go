@@ -286,6 +286,7 @@ func (l *leadership) pack() *batch {
 	b.readers, l.readers = l.readers, nil
 	if len(b.pending) == 0 && len(b.readers) == 0 && time.Now().Before(l.nextTick) {
 		l.rerank(b) // the callers of woken claims may have left
+		l.tickForDeferred()
 		return nil
 	}
 	l.flying = b.pending

@@ -34,7 +34,7 @@ func (s *claimSpot) hasFinder() bool { return s.finder != fsm.LaneRef{} }
 
 // parking holds the claims that wait on the leader. Guarded by leadership.mu.
 //
-// Whenever nothing is on its way (no batch in flight, and no queue, woken, ajar, orphans or rescan), no parked claim would get a job. What keeps it so:
+// Whenever nothing is on its way (no batch in flight, and no queue, woken, ajar, orphans, deferred or rescan), no parked claim would get a job. What keeps it so:
 //   - As long as a job stands in the lines and a parked claim that lies in the index would get it, some claim is woken for its kind: each kind
 //     that becomes ready wakes one, and what comes of that wakes another while jobs of the kind are left, until no claim is found.
 //   - Lanes that were full when they were looked at rest, out of the index. What frees a slot of them, or memory of any lane,
@@ -62,12 +62,13 @@ type parking struct {
 	// bound counts lanes in the index of workers that serve one user.
 	bound      int
 	contenders contenders
+	deferring
 }
 
 func newParking() parking {
 	return parking{
 		byAge: make(map[uint64]*pending), sessions: make(map[fsm.SessionID]map[uint32]*parkedLane),
-		numbered: make(map[callID][]*pending),
+		numbered: make(map[callID][]*pending), deferring: deferring{expected: make(map[fsm.LaneRef]int64)},
 	}
 }
 
@@ -204,6 +205,7 @@ func (l *leadership) park(m *fsm.Machine, p *pending) {
 	}
 	lane := l.lane(ref)
 	if lane == nil {
+		l.stopExpecting(ref)
 		lane = &parkedLane{ref: ref, offer: offer, parkedAge: p.age}
 		l.contenders.add(lane)
 		if l.sessions[ref.Session] == nil {
@@ -335,7 +337,9 @@ func (l *leadership) unshelve(x *parkedLane) {
 	if x.under == 0 {
 		return
 	}
-	l.waiters.Remove(x.ref)
+	if !l.isExpected(x.ref) {
+		l.waiters.Remove(x.ref)
+	}
 	x.under = 0
 	if x.offer.OnlyUser {
 		l.bound--

@@ -234,7 +234,7 @@ func (l *leadership) checkParking() error {
 			wrong("of call %v %d are parked, counted %d", id, numbered[id], len(list))
 		}
 	}
-	if claims != len(l.byAge) || shelf != l.waiters.Len() || bound != l.bound || len(numbered) != len(l.numbered) {
+	if claims != len(l.byAge) || shelf+len(l.expected) != l.waiters.Len() || bound != l.bound || len(numbered) != len(l.numbered) {
 		wrong("%d parked, %d of lanes; %d lanes of %d in the index; %d bound, counted %d; %d calls, %d counted",
 			len(l.byAge), claims, l.waiters.Len(), shelf, bound, l.bound, len(numbered), len(l.numbered))
 	}

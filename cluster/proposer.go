@@ -229,6 +229,9 @@ func (l *leadership) settle(b *batch, outcome fsm.Outcome) (answers, queued int)
 		var granted map[wish]bool
 		for i, p := range b.pending {
 			result := outcome.Results[i]
+			if len(l.deferred) > 0 && p.wish.Count == 0 && !p.hasFinder() {
+				p.wish = l.takeDeferred(result)
+			}
 			switch {
 			case p.wish.Count > 0 && !grants(result, &p.wish):
 				missed = append(missed, p.wish)
@@ -253,6 +256,7 @@ func (l *leadership) settle(b *batch, outcome fsm.Outcome) (answers, queued int)
 		l.wakeAfter(m, &outcome, missed, granted)
 		l.watchTicks(&outcome)
 		l.schedule(m, outcome.More)
+		l.tickForDeferred()
 	})
 	for _, r := range b.readers {
 		r <- read{index: outcome.Index}

@@ -157,6 +157,11 @@ func (s *stage) busy() bool {
 func (s *stage) rest() error {
 	reviewed := false
 	for range 1000 {
+		if !s.busy() && len(s.l.deferred) > 0 {
+			s.note("the expected claims do not come")
+			s.clock.mono += deferMillis
+			s.tick()
+		}
 		if !s.busy() {
 			err := s.checkIdle()
 			if err == nil || reviewed || !s.exclusionHasLapsed() {
@@ -229,7 +234,7 @@ func (s *stage) finish() error {
 		return err
 	}
 	l := s.l
-	if n := len(l.byAge) + len(l.sessions) + len(l.numbered) + l.waiters.Len() + l.bound; n > 0 {
+	if n := len(l.byAge) + len(l.sessions) + len(l.numbered) + l.waiters.Len() - len(l.expected) + l.bound; n > 0 {
 		return fmt.Errorf("nothing is parked, but %d things are counted", n)
 	}
 	return nil

@@ -42,7 +42,7 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 			w.Kind = job.GetKind()
 		}
 		// The job is not there yet, so nothing is what a claim with room for it finds.
-		p := l.place(m, &w, m.ScopesFor(w.Queue, w.User, w.Kind), func(lane fsm.LaneRef, found fsm.Peek) bool {
+		p, _ := l.place(m, &w, m.ScopesFor(w.Queue, w.User, w.Kind), func(lane fsm.LaneRef, found fsm.Peek) bool {
 			return (found == fsm.PeekNothing || found == fsm.PeekJob) && !m.Refuses(lane, job)
 		})
 		if p == nil {
@@ -79,38 +79,50 @@ func (b *batch) behind(m *fsm.Machine, coordinator string) bool {
 	return false
 }
 
-// place returns a parked claim of the best lane for a job, or nil, and reserves room for the job there. Only workers with one of the scopes
-// count, and lanes for which good is true.
-func (l *leadership) place(m *fsm.Machine, job *wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) *pending {
+// place reserves room for a job in the best lane, and returns that lane's oldest claim. Only workers with one of the scopes count, and lanes
+// for which good is true. If the job is placed without a claim, the lane is expected to send one.
+func (l *leadership) place(m *fsm.Machine, job *wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) (p *pending, placed bool) {
 	var full []fsm.LaneRef
 	choice := l.waiters.Choose(m, job, scopes, func(ref fsm.LaneRef) bool {
 		look := m.Peek(ref.Session, ref.Lane)
-		if look == fsm.PeekAtCapacity {
+		// A freed limit is never deferred, because another queue would take it meanwhile.
+		if look == fsm.PeekAtCapacity || l.isExpected(ref) && (job.Any || !l.mayDefer(m, ref)) {
 			full = append(full, ref)
+			return false
 		}
 		return good(ref, look)
 	})
 	for _, ref := range full {
-		l.rest(l.lane(ref))
+		if lane := l.lane(ref); lane != nil {
+			l.rest(lane)
+		} else if len(l.expected) > deferredJobs { // too many to skip again for each job
+			l.stopExpecting(ref)
+		}
 	}
 	if choice.GaveUp {
 		l.rescanAll() // a few at a time, between batches
 	}
 	if !choice.Found {
-		return nil
+		return nil, false
+	}
+	if lane := l.lane(choice.Lane); lane != nil {
+		l.expectNext(m, lane, job)
+		p = lane.oldest()
 	}
 	l.waiters.Reserve(choice.Lane, job)
-	return l.lane(choice.Lane).oldest()
+	return p, true
 }
 
 // placeReady is place for a job that is pending. A wish for any job goes by the queue's next job, if some lane can take that.
-func (l *leadership) placeReady(m *fsm.Machine, w *wish, scopes []*scheduler.Scope) *pending {
+func (l *leadership) placeReady(m *fsm.Machine, w *wish, scopes []*scheduler.Scope) (p *pending, placed bool) {
 	if w.Any {
 		if next, found := m.NextIn(w.Queue); found {
-			if p := l.place(m, &next, m.ScopesFor(next.Queue, next.User, next.Kind), finds); p != nil {
-				return p
-			}
+			next.Any = true
+			p, placed = l.place(m, &next, m.ScopesFor(next.Queue, next.User, next.Kind), finds)
 		}
+	}
+	if placed {
+		return p, true
 	}
 	return l.place(m, w, scopes, finds)
 }
@@ -140,8 +152,12 @@ func finds(_ fsm.LaneRef, found fsm.Peek) bool { return found == fsm.PeekJob }
 // wakeAfter wakes parked claims for what a batch made ready, and for what the claims that were woken into it may have left.
 func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wish, granted map[wish]bool) {
 	l.forgetEnded(outcome.Events)
+	for _, freed := range outcome.Freed {
+		l.waiters.Changed(freed.Session)
+	}
 	if len(l.byAge) == 0 {
 		l.rescan, l.rescanAgain, l.ajar = nil, false, nil
+		l.deferred, l.deferUntil = nil, 0
 		return
 	}
 	for i := range outcome.Events {
@@ -154,9 +170,6 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 		}
 	}
 	for _, freed := range outcome.Freed {
-		l.waiters.Changed(freed.Session)
-	}
-	for _, freed := range outcome.Freed {
 		l.reoffer(m, freed)
 	}
 	slices.Sort(outcome.Reoffer)
@@ -164,11 +177,14 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 		l.reofferAll(m, session)
 	}
 	l.rouseAjar(m)
+	l.placeDeferred(m)
 	for _, r := range outcome.Ready {
 		l.wakeReady(m, r)
 	}
 	for _, w := range missed {
-		l.wakeReady(m, w)
+		if !slices.Contains(l.deferred, w) {
+			l.wakeReady(m, w)
+		}
 	}
 	l.wakeLeft(m, granted)
 	if outcome.Rescan {
@@ -184,14 +200,18 @@ func (l *leadership) wakeReady(m *fsm.Machine, w wish) {
 	if w.Any && l.bound > 0 {
 		l.rescanAll() // the index knows no "any user" for workers that serve one
 	}
+	one := w
+	one.Count = 1
 	for range w.Count {
-		p := l.placeReady(m, &w, scopes)
-		if p == nil {
+		p, placed := l.placeReady(m, &w, scopes)
+		switch {
+		case !placed:
 			return
+		case p == nil:
+			l.deferJob(one)
+		default:
+			l.rouse(p, one)
 		}
-		one := w
-		one.Count = 1
-		l.rouse(p, one)
 	}
 }
 
@@ -203,6 +223,9 @@ func (l *leadership) wakeLeft(m *fsm.Machine, granted map[wish]bool) {
 	}
 	for _, p := range l.woken {
 		delete(granted, p.wish)
+	}
+	for _, w := range l.deferred {
+		delete(granted, w)
 	}
 	kinds := slices.SortedFunc(maps.Keys(granted), func(a, b wish) int {
 		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.User, b.User), cmp.Compare(a.MemoryBytes, b.MemoryBytes), cmp.Compare(a.Kind, b.Kind),
@@ -257,6 +280,9 @@ func (l *leadership) rouseLane(m *fsm.Machine, lane *parkedLane, count int) {
 	}
 	for range min(count, lane.claims.Len()) {
 		best := l.waiters.Instead(m, lane.ref, &job)
+		if l.isExpected(best) {
+			best = lane.ref
+		}
 		l.waiters.Reserve(best, &job)
 		p := l.lane(best).oldest()
 		l.rouse(p, wish{})
@@ -326,6 +352,7 @@ func (l *leadership) rouseAjar(m *fsm.Machine) {
 
 // look for takers of what is left over, and at the next lanes of a rescan.
 func (l *leadership) look(m *fsm.Machine) {
+	l.sweepExpected()
 	l.waiters.Refresh(m)
 	l.rouseAjar(m)
 	orphans := l.orphans

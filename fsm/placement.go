@@ -14,6 +14,8 @@ type LaneState struct {
 	scheduler.Offer
 	// Running and Slots count all lanes of the worker.
 	Running, Slots uint64
+	// FreeSlots counts only this lane.
+	FreeSlots uint32
 	// SharesMemory is true if the worker has a memory budget for all its lanes.
 	SharesMemory bool
 	// Warm lists the worker's affinities, latest first, up to KeepsWarm. It must not be changed.
@@ -37,6 +39,7 @@ func (m *machine) LaneState(ref LaneRef) (state LaneState) {
 	for _, lane := range s.lanes {
 		state.Slots += uint64(lane.GetSlots())
 	}
+	state.FreeSlots = s.lanes[ref.Lane].GetSlots() - live.lanes[ref.Lane].slots
 	state.Running, state.SharesMemory = uint64(len(live.fences)), s.memory > 0
 	state.Warm, state.KeepsWarm = live.warmth.GetAffinities(), s.keepsWarm()
 	return state

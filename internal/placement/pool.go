@@ -147,6 +147,9 @@ func (p *Pool) Reserve(ref fsm.LaneRef, job *fsm.Ready) {
 			p.reserved = append(p.reserved, x)
 		}
 		x.Running++
+		if x.ref == ref && x.FreeSlots > 0 {
+			x.FreeSlots--
+		}
 		x.shrunk = x.shrunk || len(needs) > 0 || x.Limited && job.MemoryBytes > 0
 		if x.ref == ref || x.SharesMemory {
 			x.FreeBytes -= min(x.FreeBytes, job.MemoryBytes)

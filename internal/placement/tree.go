@@ -6,8 +6,9 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// summaryNames is how many resource names a summary tracks.
-const summaryNames = 32
+// summaryNames is how many resource names a summary tracks. With more, such as one for each host, it
+// keeps only the largest count of all, and searches skip smaller subtrees instead.
+const summaryNames = 16
 
 // node is a lane in a treap: a search tree by an order, and a heap by the lanes' priorities.
 type node struct {
@@ -20,7 +21,7 @@ type node struct {
 type summary struct {
 	bytes      uint64
 	resources  []scheduler.Amount
-	unlisted   int64 // the largest count that did not fit into resources
+	unlisted   int64 // the largest count, if there are too many names
 	unbudgeted bool  // some lane has no memory budget
 }
 
@@ -30,10 +31,8 @@ func (s *summary) addResources(list []scheduler.Amount) {
 		switch {
 		case at >= 0:
 			s.resources[at].Count = max(s.resources[at].Count, free.Count)
-		case len(s.resources) < summaryNames:
-			s.resources = append(s.resources, free)
 		default:
-			s.unlisted = max(s.unlisted, free.Count)
+			s.resources = append(s.resources, free)
 		}
 	}
 }
@@ -54,6 +53,12 @@ func (n *node) summarize() *node {
 			s.unbudgeted = s.unbudgeted || child.most.unbudgeted
 			s.addResources(child.most.resources)
 		}
+	}
+	if s.unlisted > 0 || len(s.resources) > summaryNames {
+		for _, free := range s.resources {
+			s.unlisted = max(s.unlisted, free.Count)
+		}
+		s.resources = s.resources[:0]
 	}
 	return n
 }
