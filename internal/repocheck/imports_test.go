@@ -55,6 +55,7 @@ var rules = map[string]rule{
 	"internal/headroom":   {ours: []string{logGen}},
 	"internal/history":    {ours: []string{"fsm", logGen}},
 	"internal/logentry":   {ours: []string{"fsm", logGen}},
+	"internal/placement":  {ours: []string{"fsm", "scheduler"}},
 	"internal/options":    {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
 	"internal/replaylog":  {ours: []string{"fsm", logGen}},
 }
