@@ -17,6 +17,9 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 			m.adoptClasses()
 			m.raiseKeyLimit()
 		}
+		if m.keepsTurns() {
+			m.board.HonorQueueModes()
+		}
 		m.indexAllRetention()
 		if before < 8 && m.rules >= 8 {
 			m.countExactly()

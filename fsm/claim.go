@@ -49,7 +49,8 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 	}
 	mayPass := m.rules >= 8 && (s.isShared() || s.lanes[lane].GetMemoryBytes() > 0)
 	for expired := 0; expired < maxExpiredInClaim; {
-		pick, ok := m.next(s, live, lane)
+		o := m.offerWith(s, live, &live.workerUse, lane)
+		pick, ok := m.nextFor(s, live, lane, &o)
 		switch {
 		case !ok:
 			out.Empty = logv1.Empty_EMPTY_NOTHING
@@ -62,7 +63,7 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		case pick.Job.Shape != nil && pick.Job.Shape.Resumes && m.rules >= formatFull && m.postponesResumed(pick.Job.ID):
 			expired++
 		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
-			m.take(s, live, lane, &pick, out)
+			m.take(s, live, lane, &o, &pick, out)
 			return nil
 		}
 	}
@@ -73,15 +74,20 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 // next returns the job that a lane with a free slot gets now. It changes nothing.
 func (m *machine) next(s *session, live *sessionLive, lane uint32) (choice, bool) {
 	o := m.offerWith(s, live, &live.workerUse, lane)
+	return m.nextFor(s, live, lane, &o)
+}
+
+// nextFor is next for a caller who has the lane's offer. A hold narrows that offer.
+func (m *machine) nextFor(s *session, live *sessionLive, lane uint32, o *scheduler.Offer) (choice, bool) {
 	if h := m.holdOf(s, live); h != nil {
-		if m.startsHeld(h, &o, lane) {
+		if m.startsHeld(h, o, lane) {
 			return h.pick(o.Chain), true
 		}
-		if !h.setAside(&o, s, &live.workerUse, lane) {
+		if !h.setAside(o, s, &live.workerUse, lane) {
 			return choice{}, false
 		}
 	}
-	return m.choose(o, live.warmth, lane)
+	return m.choose(*o, live.warmth, lane)
 }
 
 // offerWith is what a lane could take if the worker had this use and no hold.
@@ -94,7 +100,7 @@ func (m *machine) offerWith(s *session, live *sessionLive, use *workerUse, lane 
 	return o
 }
 
-func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice, out *logv1.ClaimResult) {
+func (m *machine) take(s *session, live *sessionLive, lane uint32, o *scheduler.Offer, pick *choice, out *logv1.ClaimResult) {
 	old, ok := m.jobs.Look(uint64(pick.Job.ID), m.looked.Room())
 	if !ok {
 		panic("broken invariant: the board holds a job that is not waiting")
@@ -116,7 +122,8 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	l := m.limitsOf(j)
 	j.MaxAttempts = l.maxAttempts()
 	m.note(rec, logv1.StepKind_STEP_KIND_CLAIMED, 0)
-	waiting := m.board.Waiting()
+	waiting, order := m.board.Waiting(), m.orderOf(&pick.Pick)
+	lastTurn := m.spendTurns(o, pick, order, fence)
 	if j.Coordinator != "" { // before its next job could take its place
 		m.board.CloseCoordinator(j.Coordinator)
 	}
@@ -130,9 +137,9 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	if maxRun > 0 {
 		c.runEnds = later(m.lease, maxRun)
 	}
-	mode := m.modeOf(pick.Line)
+	mode := m.modeOf(order)
 	var aheadMs int64
-	c.charges, aheadMs = m.chargeAccounts(pick, j, mode, s.user != "")
+	c.charges, aheadMs = m.chargeAccounts(pick, j, order, mode, s, lane)
 	m.claims.Load(fence, c) // it is the highest: Load is Set for those
 	m.enlistClaim(fence, c, j)
 	if isLimited(j) {
@@ -150,14 +157,7 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	if c.lease > m.settings.GetLimits().GetLeaseMs() { // a shorter lease does not extend the session
 		m.indexSession(live)
 	}
-	var before turn
-	if s.user == "" {
-		before, _ = m.turns.Set(turn{user: j.User, line: pick.Line, fence: fence})
-		m.board.ServedBy(pick.Line, j.User, Fence(fence))
-	} else {
-		before, _ = m.turns.Get(turn{user: j.User, line: pick.Line})
-	}
-	d := m.decide(s, pick, old.Job, j, before.fence, waiting)
+	d := m.decide(s, pick, old.Job, j, lastTurn, waiting)
 	d.Mode, d.AccountMs = mode, aheadMs
 	m.jobEvent(JobClaimed, j)
 	out.Fence, out.Job, out.LeaseMs, out.HeartbeatMs, out.MaxRunMs = fence, j, c.lease, l.heartbeat(), maxRun

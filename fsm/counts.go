@@ -134,7 +134,9 @@ func (m *machine) forgetUser(end nameStamp) {
 		return t.user == end.name
 	})
 	for _, t := range gone {
-		m.turns.Delete(t)
+		if m.turns.Delete(t); t.kept != nil {
+			m.board.SetKept(t.line, t.user, nil)
+		}
 	}
 }
 

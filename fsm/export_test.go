@@ -19,6 +19,16 @@ func (handle *Machine) ClaimStartsHold(queue string) bool {
 	return len(holds) > 0 && holds[len(holds)-1].stops
 }
 
+// NewWithFormerTurns returns a machine that takes turns as the reference model does. The promise
+// tests check the rules that format version 10 adds.
+//
+//go:noinline
+func NewWithFormerTurns() *Machine {
+	m := New()
+	m.impl.(*machine).formerTurns = true
+	return m
+}
+
 // LimitFollowUps leaves the next log entry only this much work for follow-ups, as a backlog would.
 //
 //go:noinline

@@ -93,7 +93,7 @@ func (m *machine) overdue(o *scheduler.Offer, w *warmth, cold *choice) (c choice
 		rec, _ := m.jobs.FindActive(passed.id)
 		j := boardJob(rec.Job)
 		if found = !slices.Contains(w.Affinities, affinityOf(&j)) && !m.gated(j.Queue, j.User) && o.Finds(&j); found {
-			c.Job, c.bypass, c.bypassed = j, logv1.Bypass_BYPASS_OVERDUE, cold.Job.ID
+			c.Job, c.Delegated, c.bypass, c.bypassed = j, false, logv1.Bypass_BYPASS_OVERDUE, cold.Job.ID
 		}
 		return !found
 	})
@@ -109,8 +109,8 @@ func (m *machine) warmer(o scheduler.Offer, w *warmth, cold *choice) (choice, bo
 		return choice{}, false
 	}
 	first := cold.Job
-	if m.modeOf(cold.Line) != logv1.Mode_MODE_FIFO {
-		o.Only, o.OnlyUser, o.User = nil, true, warm.Job.User
+	if line := m.orderOf(&warm.Pick); m.modeOf(line) != logv1.Mode_MODE_FIFO || line != m.orderOf(&cold.Pick) {
+		o.Chain, o.Only, o.OnlyUser, o.User = []string{line}, nil, m.modeOf(line) != logv1.Mode_MODE_FIFO, warm.Job.User
 		own, found := m.board.Next(o)
 		if !found { // a filter looks only so far
 			return choice{}, false

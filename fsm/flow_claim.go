@@ -37,24 +37,30 @@ func (m *machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, boo
 // then competes by its own turn with the jobs without this limit, which would otherwise wait until
 // the accounts are level. It can overtake each of its user's own such jobs once.
 func (m *machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
-	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil {
+	if c.Pick, found = m.board.Next(o); c.Passed != 0 {
+		c.bypass, c.bypassed = logv1.Bypass_BYPASS_KEPT_TURN, c.Passed
+	}
+	if c.Job.Shape == nil {
 		return c, found
 	}
-	first, rest := c.Pick, scheduler.Narrowing{}
+	first, rest, line := c.Pick, scheduler.Narrowing{}, m.orderOf(&c.Pick)
 	if o.Only != nil {
 		rest.Affinities = o.Only.Affinities
 	}
-	o.Chain, o.Only = []string{c.Line}, &rest
+	o.Chain, o.Only = []string{line}, &rest
 	for next, more := first, true; more; next, more = m.board.Next(o) {
 		job := m.leastUsed(o, &next)
 		switch {
-		case next.Job.ID == first.Job.ID || m.isDueBefore(c.Line, job.User, c.Job.User):
+		case next.Job.ID == first.Job.ID || m.isDueBefore(line, &job, &c.Job):
 			c.Job, c.overtook = job, 0
 		case job.User != c.Job.User || !job.Ahead(&c.Job):
 		case has(m.overtaken, uint64(job.ID)):
 			c.Job, c.overtook = job, 0
 		default:
 			c.overtook = job.ID
+		}
+		if c.Job.ID == job.ID && line == scheduler.Any {
+			c.Delegated, c.Sponsor = next.Delegated, next.Sponsor
 		}
 		if job.ID == next.Job.ID || len(rest.Without) == maxScarceLimits-1 {
 			break
@@ -84,39 +90,56 @@ func (m *machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job 
 	return p.Job
 }
 
-// isDueBefore reports whether a line that is not fifo serves one user before another.
-func (m *machine) isDueBefore(line, user, other string) bool {
-	t, order := turnsOf{m}, 0
-	if m.modeOf(line) == logv1.Mode_MODE_SHARE {
-		order = cmp.Compare(t.Account(scheduler.Line{Name: line}, user), t.Account(scheduler.Line{Name: line}, other))
+// isDueBefore reports whether a line that is not fifo serves the user of one job before that of another.
+func (m *machine) isDueBefore(line string, job, other *scheduler.Job) bool {
+	t, order, anyKept := turnsOf{m}, 0, false
+	turnOf := func(j *scheduler.Job) Fence {
+		if turn, kept := m.board.KeptTurn(line, j); kept {
+			anyKept = true
+			return turn
+		}
+		return t.Turn(line, j.User)
 	}
-	return cmp.Or(order, cmp.Compare(t.Turn(line, user), t.Turn(line, other))) < 0
+	byTurn := cmp.Compare(turnOf(job), turnOf(other))
+	if !anyKept && m.modeOf(line) == logv1.Mode_MODE_SHARE {
+		order = cmp.Compare(t.Account(scheduler.Line{Name: line}, job.User), t.Account(scheduler.Line{Name: line}, other.User))
+	}
+	return cmp.Or(order, byTurn) < 0
 }
 
 // sharesLimit reports whether a pick counts in the accounts of its limit per cluster.
 func (m *machine) sharesLimit(p *scheduler.Pick, onlyUser bool) bool {
 	limit := namedBy(&p.Job).limits[scheduler.PerCluster]
-	return limit != "" && !onlyUser && m.isScarce(limit) && m.modeOf(p.Line) != logv1.Mode_MODE_FIFO
+	return limit != "" && !onlyUser && m.isScarce(limit) && m.modeOf(m.orderOf(p)) != logv1.Mode_MODE_FIFO
 }
 
 // chargeAccounts charges the accounts for a claim of j, and returns what its gates are to be charged.
-// nil: flow control does not concern the claim. aheadMs is as beginRun returns it.
-func (m *machine) chargeAccounts(pick *choice, j *logv1.Job, mode logv1.Mode, onlyUser bool) (c *logv1.Charges, aheadMs int64) {
+// nil: flow control does not concern the claim. order is orderOf the pick, and mode is that line's.
+// aheadMs is as beginRun returns it.
+func (m *machine) chargeAccounts(pick *choice, j *logv1.Job, order string, mode logv1.Mode, s *session, lane uint32) (c *logv1.Charges, aheadMs int64) {
+	onlyUser := s.user != ""
 	shares := mode == logv1.Mode_MODE_SHARE && !onlyUser
-	if !shares && !isLimited(j) {
+	sharesAny := order != pick.Line && !onlyUser && m.modeOf(pick.Line) == logv1.Mode_MODE_SHARE
+	if !shares && !sharesAny && !isLimited(j) {
 		return nil, 0
 	}
 	c = &logv1.Charges{}
 	runMs, n := int64(firstEstimateMs), namedIn(j)
+	if uses := pick.Job.Uses(); m.keepsTurns() && (shares || sharesAny) {
+		c.MilliSlots = s.displaced(lane, &uses)
+	}
 	if shares {
-		a, _ := m.accountOf(scheduler.Line{Name: pick.Line}, j.User)
-		runMs, aheadMs = a.estimate, m.beginRun(c, pick.Line, j.User, pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED)
+		a, _ := m.accountOf(scheduler.Line{Name: order}, j.User)
+		runMs, aheadMs = a.estimate, m.beginRun(c, order, j.User, pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED)
+	}
+	if sharesAny {
+		m.beginDelegatedRun(c, pick)
 	}
 	if isLimited(j) {
 		c.Costs = m.costsOf(n, declaredCost(j.Limits))
 	}
 	if m.sharesLimit(&pick.Pick, onlyUser) {
-		inTurn := pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED || pick.bypass == logv1.Bypass_BYPASS_LIMIT
+		inTurn := pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED || pick.bypass == logv1.Bypass_BYPASS_LIMIT || pick.bypass == logv1.Bypass_BYPASS_KEPT_TURN
 		m.chargeScarce(c, sharedLine(j), j.User, runMs, inTurn)
 	}
 	return c, aheadMs

@@ -10,7 +10,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// In a line with the mode share, each user has an account of run time divided by their weight, and the
+// In a line with the mode share, each user has an account of slot time divided by their weight, and the
 // lowest account goes first. A claim is charged its user's estimate in advance, as pending, so that
 // one user does not get all free slots before the first heartbeat. The line's floor follows the
 // accounts of those who are served; lifting an account to it keeps an absent or blocked user from
@@ -112,21 +112,72 @@ func (m *machine) beginRun(c *logv1.Charges, name, user string, inTurn bool) int
 	if inTurn {
 		l.floor = max(l.floor, a.used)
 	}
-	c.Line, c.StartedMs, c.ChargedMs, c.Pending = name, m.lease, m.lease, min(m.weighted(user, a.estimate), far-a.pending)
+	c.Line, c.StartedMs, c.ChargedMs, c.Pending = name, m.lease, m.lease, min(m.weighted(user, slotMs(c, a.estimate)), far-a.pending)
 	a.pending += c.Pending
 	m.lines.Set(l)
 	m.storeAccount(a)
 	return ahead
 }
 
+// beginDelegatedRun charges the line "*" for a job that its queue's mode chose. If the turn in "*"
+// was another user's, that user pays the estimate, or they would stay first and starve other queues.
+func (m *machine) beginDelegatedRun(c *logv1.Charges, pick *choice) {
+	if c.Line != "" {
+		c.Any = &logv1.Charges{MilliSlots: c.MilliSlots}
+		c = c.Any
+	}
+	user, line := pick.Job.User, scheduler.Line{Name: scheduler.Any}
+	m.beginRun(c, line.Name, user, pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED && pick.TurnOf() == user)
+	if pick.TurnOf() == user {
+		return
+	}
+	own, _ := m.accountOf(line, user)
+	sponsor, _ := m.accountOf(line, pick.Sponsor)
+	sponsor.used = max(sponsor.used, m.stateOf(line).floor-sponsor.pending) + m.weighted(pick.Sponsor, slotMs(c, own.estimate))
+	own.used -= c.Pending
+	m.storeAccount(sponsor)
+	m.storeAccount(own)
+}
+
+// displaced returns how many thousandths of a lane's slots a job keeps from other jobs, by its largest
+// fraction of the memory or of one resource. It returns 0 for one slot.
+func (s *session) displaced(lane uint32, uses *scheduler.Shape) (milliSlots int64) {
+	count := func(need, total int64) {
+		if need > 0 && total > 0 {
+			n, _ := mulDiv(min(need, total), milliPerSlot*int64(s.lanes[lane].GetSlots()), 0, total)
+			milliSlots = max(milliSlots, n)
+		}
+	}
+	count(int64(uses.MemoryBytes), int64(s.memory))
+	count(int64(uses.MemoryBytes), int64(s.lanes[lane].GetMemoryBytes()))
+	for _, r := range s.resources {
+		count(scheduler.CountOf(uses.Needs, r.Name), r.Count)
+	}
+	if milliSlots <= milliPerSlot {
+		return 0
+	}
+	return milliSlots
+}
+
+// slotMs returns the slot time of a claim that runs this long.
+func slotMs(c *logv1.Charges, runMs int64) int64 {
+	if c.MilliSlots > 0 {
+		runMs, _ = mulDiv(runMs, c.MilliSlots, 0, milliPerSlot)
+	}
+	return runMs
+}
+
 // chargeRun charges the run time of a claim up to now, at a heartbeat or at its end. It changes c.
 func (m *machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool) {
+	if c.Any != nil {
+		m.chargeRun(c.Any, user, now, ends)
+	}
 	l := m.stateOf(scheduler.Line{Name: c.Line})
 	a, _ := m.accountOf(l.line, user)
 	if ends {
 		now = max(now, c.StartedMs+1)
 	}
-	age, elapsed := now-c.StartedMs, now-c.ChargedMs
+	age, elapsed := now-c.StartedMs, slotMs(c, now-c.ChargedMs)
 	var units int64
 	units, a.remainder = mulDiv(elapsed, unitsPerCharge, a.remainder, m.weightOf(user))
 	settled := min(units, c.Pending)
@@ -138,7 +189,7 @@ func (m *machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool)
 	c.ChargedMs, c.Pending = now, c.Pending-settled
 	a.used, a.pending = min(a.used+units, far), a.pending-settled
 	a.slide(m.lease)
-	a.windowMs += elapsed
+	a.windowMs = min(a.windowMs+elapsed, far)
 	m.storeAccount(a)
 	if m.modeOf(c.Line) != logv1.Mode_MODE_SHARE {
 		return

@@ -32,7 +32,11 @@ type simRun struct {
 const simBeatMs = 20_000
 
 func newSim(t testing.TB, workers int, mode logv1.Mode) *sim {
-	s := &sim{still: still{m: fsm.New(), wall: 1_000_000, lead: 1}, dice: dice{1}, t: t}
+	return newSimOn(t, fsm.New(), workers, mode)
+}
+
+func newSimOn(t testing.TB, m *fsm.Machine, workers int, mode logv1.Mode) *sim {
+	s := &sim{still: still{m: m, wall: 1_000_000, lead: 1}, dice: dice{1}, t: t}
 	s.must(settingsCommand(&logv1.Settings{RetentionMs: proto.Int64(0), Limits: &logv1.Limits{LeaseMs: proto.Int64(1 << 40)}}))
 	s.setQueue(&logv1.QueueSettings{Mode: &mode})
 	for i := range workers {

@@ -148,6 +148,7 @@ func (m *machine) rebuildFlow() (err error) {
 		m.enlistGate(g)
 		return true
 	})
+	m.rebuildTurns()
 	m.overtaken.Scan(func(job uint64, at int64) bool { m.enlistOvertaken(job, at); return true })
 	m.limitHolds.Scan(func(h limitHold) bool {
 		if m.board.SetHold(h.Hold, h.stops); h.due != 0 {

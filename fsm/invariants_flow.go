@@ -117,7 +117,10 @@ func (c *check) checkAccounts() (err error) {
 			ch.GetLimitSinceMs() < 0 || ch.GetLimitSinceMs() > m.lease+1 || ch.GetLimitCharge() != 0 && sharedLine(j).Limit == "" {
 			err = fmt.Errorf("claim %d has the impossible charges %v", fence, ch)
 		}
-		if ch.GetLine() != "" {
+		for ; ch.GetLine() != ""; ch = ch.Any {
+			if ch.MilliSlots < 0 || ch.Pending < 0 || ch.StartedMs != cl.charges.StartedMs || ch.ChargedMs != cl.charges.ChargedMs {
+				err = fmt.Errorf("claim %d has the impossible charges %v", fence, ch)
+			}
 			owed[account{user: j.User, line: scheduler.Line{Name: ch.GetLine()}}] += ch.GetPending()
 		}
 		return err == nil

@@ -20,6 +20,8 @@ type SessionID uint64
 // machine is the implementation of [Machine].
 type machine struct {
 	observer func(Transition) // see Observe
+	// formerTurns is set only by tests, whose reference model takes turns as format version 9 does.
+	formerTurns bool
 
 	facts
 	derived
@@ -196,6 +198,9 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 
 func (m *machine) emptyDerived() derived {
 	board := scheduler.NewBoard(turnsOf{m}, m.defaultMode())
+	if m.keepsTurns() {
+		board.HonorQueueModes()
+	}
 	board.OnStand(func(id JobID) { m.noteReady(uint64(id), nil) })
 	return derived{
 		board: board, flowDerived: emptyFlowDerived(), dependencyDerived: emptyDependencyDerived(),
@@ -210,21 +215,6 @@ func (m *machine) emptyDerived() derived {
 		owners: newOwners(), classes: newClasses(), extras: newExtrasIndex(), rounded: new(btree.Set[uint64]),
 		ledger: newLedger(), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
 	}
-}
-
-// turn is the fact that the user was last served in the line by this claim.
-type turn struct {
-	user, line string
-	fence      uint64
-}
-
-func turnLess(a, b turn) bool { return a.user < b.user || a.user == b.user && a.line < b.line }
-
-type turnsOf struct{ m *machine }
-
-func (t turnsOf) Turn(line, user string) Fence {
-	found, _ := t.m.turns.Get(turn{user: user, line: line})
-	return Fence(found.fence)
 }
 
 func (m *machine) Epoch() uint32 { return m.epoch }

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
+	"slices"
 
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
@@ -101,6 +103,7 @@ func (r *rehearsal) undo() {
 	for a := range r.touched {
 		if a.line.Limit == "" {
 			m.board.Served(a.line.Name, a.user)
+			m.board.SetKept(a.line.Name, a.user, m.keptTurns(a.line.Name, a.user))
 		}
 		m.board.Charged(a.line, a.user, turnsOf{m}.Account(a.line, a.user))
 	}
@@ -176,8 +179,8 @@ func (r *rehearsal) setHold(h scheduler.Hold, stops bool) {
 
 func (r *rehearsal) settle(c *logv1.Charges, j *logv1.Job, now int64) {
 	r.m.settleAccounts(c, j, now)
-	if c.Line != "" {
-		r.touched[account{user: j.User, line: scheduler.Line{Name: c.Line}}] = true
+	for run := c; run.GetLine() != ""; run = run.Any {
+		r.touched[account{user: j.User, line: scheduler.Line{Name: run.Line}}] = true
 	}
 	if c.LimitCharge != 0 {
 		r.touched[account{user: j.User, line: sharedLine(j)}] = true
@@ -219,21 +222,20 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 			continue
 		}
 		r.taken = append(r.taken, c)
+		order := m.orderOf(&c.Pick)
+		m.spendTurns(&o, &c, order, uint64(m.LastFence())+uint64(len(r.taken)))
 		m.board.Remove(c.Job.ID)
-		if !o.OnlyUser {
-			fence := m.LastFence() + Fence(len(r.taken))
-			m.turns.Set(turn{user: c.Job.User, line: c.Line, fence: uint64(fence)})
-			m.board.ServedBy(c.Line, c.Job.User, fence)
-			r.touched[account{user: c.Job.User, line: scheduler.Line{Name: c.Line}}] = true
-		}
+		r.touched[account{user: c.TurnOf(), line: scheduler.Line{Name: c.Line}}] = true
+		r.touched[account{user: c.Job.User, line: scheduler.Line{Name: order}}] = true
 		if r.session != nil {
 			r.warmth = m.warmthAfter(r.warmth, r.session, r.lane, &c)
 		}
 		rec, _ := m.jobs.FindActive(uint64(c.Job.ID))
 		j := rec.Job
-		if charges, _ := m.chargeAccounts(&c, j, m.modeOf(c.Line), o.OnlyUser); charges != nil {
+		s, lane := r.laneFor(j)
+		if charges, _ := m.chargeAccounts(&c, j, order, m.modeOf(order), s, lane); charges != nil {
 			r.changeGates(j, charges)
-			a, _ := m.accountOf(scheduler.Line{Name: c.Line}, j.User)
+			a, _ := m.accountOf(scheduler.Line{Name: cmp.Or(charges.Line, order)}, j.User)
 			if charges.LimitSinceMs != 0 {
 				a, _ = m.accountOf(sharedLine(j), j.User)
 			}
@@ -243,13 +245,37 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 	return r.taken
 }
 
+// laneFor returns the lane whose slots a job is charged for: that of the rehearsal, or else one that
+// could run the job.
+func (r *rehearsal) laneFor(j *logv1.Job) (s *session, lane uint32) {
+	if r.session != nil {
+		return r.session, r.lane
+	}
+	s = &session{lanes: []*logv1.Lane{nil}}
+	if uses := usesOf(j); r.m.modeOf(j.Queue) == logv1.Mode_MODE_SHARE && (uses.MemoryBytes > 0 || len(uses.Needs) > 0) {
+		scopes := slices.SortedFunc(slices.Values(r.m.board.ScopesFor(j.Queue, j.User, j.Kind)), func(a, b *scheduler.Scope) int {
+			x, y := a.ID(), b.ID()
+			return bytes.Compare(x[:], y[:]) // so that all nodes choose the same worker
+		})
+		anyCouldRun(r.m.servers, scopes, j, func(worker *session) bool {
+			if worker.user == "" {
+				s = worker
+				lane = uint32(slices.IndexFunc(s.lanes, func(l *logv1.Lane) bool { return lineFor(l.GetChain(), j.Queue) >= 0 }))
+			}
+			return s == worker
+		})
+	}
+	return s, lane
+}
+
 func (r *rehearsal) ordered(picks []choice) []OrderedJob {
 	m, out, depends := r.m, make([]OrderedJob, len(picks)), false
 	onlyUser := cmp.Or(r.session, &session{}).user != ""
 	for i, pick := range picks {
 		rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
 		b, passed := m.passed.Get(rec.Job.Id)
-		depends = depends || pick.Job.Uses().Flow != nil || !onlyUser && m.modeOf(pick.Line) == logv1.Mode_MODE_SHARE
+		shares := m.modeOf(pick.Line) == logv1.Mode_MODE_SHARE || m.modeOf(m.orderOf(&pick.Pick)) == logv1.Mode_MODE_SHARE
+		depends = depends || pick.Job.Uses().Flow != nil || !onlyUser && shares
 		out[i] = OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job), Passed: passed,
 			Held: b.session != 0, Estimated: depends && i > 0}
 	}

@@ -23,7 +23,7 @@ var worlds = flag.Int("worlds", 0, "random clusters of TestPromises; 0: as many 
 func TestPromises(t *testing.T) {
 	seen, worst := map[string]int{}, 0.0
 	eachOfSeeds(t, cmp.Or(*worlds, *histories), func(seed uint64) error {
-		p := &promises{world: newWorld(seed, nil), seen: seen, oldest: map[[2]string]oldestJob{}, held: map[fsm.JobID]int64{}}
+		p := &promises{world: newWorld(seed, fsm.New(), nil), seen: seen, oldest: map[[2]string]oldestJob{}, held: map[fsm.JobID]int64{}}
 		err := p.run()
 		if worst = max(worst, p.worst); err != nil {
 			return fmt.Errorf("after %d ms: %w\n%v", p.mono, err, p.traits)
@@ -38,24 +38,29 @@ func TestPromises(t *testing.T) {
 func TestWorldsAgree(t *testing.T) {
 	eachOfSeeds(t, (*histories+9)/10, func(seed uint64) error {
 		n, twin, parked := newNaive(), fsm.New(), parkedLanes{}
-		w := newWorld(seed, func(w *world, b *logv1.Batch, out fsm.Outcome) (err error) {
+		modelled := newWorld(seed, fsm.NewWithFormerTurns(), func(w *world, b *logv1.Batch, out fsm.Outcome) error {
 			want := n.apply(w.index, b)
 			for i, res := range out.Results {
 				if got := answerText(b.Commands[i], res); got != want[i] {
 					return fmt.Errorf("%v\nmachine %s\nnaive   %s", b.Commands[i], got, want[i])
 				}
 			}
+			return samePeeks(w.m, n)
+		})
+		followed := newWorld(seed, fsm.New(), func(w *world, b *logv1.Batch, out fsm.Outcome) (err error) {
 			if twin.Follow(w.index, reread(b)); w.index%32 == 0 {
 				if twin, err = restored(twin); err != nil || !bytes.Equal(snapshotBytes(t, twin), snapshotBytes(t, w.m)) {
 					return errors.Join(errors.New("a restored machine differs"), err)
 				}
 			}
-			return errors.Join(samePeeks(w.m, n), parked.after(w.m, out))
+			return parked.after(w.m, out)
 		})
-		for end := w.wall + 30_000; w.wall < end && w.err == nil; {
-			w.advance(end)
+		for _, w := range []*world{modelled, followed} {
+			for end := w.wall + 30_000; w.wall < end && w.err == nil; {
+				w.advance(end)
+			}
 		}
-		return w.err
+		return errors.Join(modelled.err, followed.err)
 	})
 }
 
@@ -109,18 +114,11 @@ func (p *promises) pending() []*worldJob {
 }
 
 // isPromised reports whether the bound covers a job: the jobs with which it shares a limit must be
-// in its queue, and need no less of a worker. So must its user's jobs in that queue, if another worker
-// could use up that user's turns with them, or a warm lane while another lane has the resources. Under
-// a rate per cluster, those must have the limit too.
+// in its queue, and need no less of a worker.
 func (p *promises) isPromised(j *logv1.NewJob) bool {
-	spendsTurns := len(p.workers) > 1 || p.affinities && p.twoQueues
 	return !slices.ContainsFunc(p.sorts, func(s *jobSort) bool {
 		o := s.spec
-		if p.cluster.GetRate() != nil && o.GetUser() == j.GetUser() && o.GetQueue() == j.GetQueue() &&
-			strings.Contains(j.GetLimits().GetLimitedBy(), "api") && !strings.Contains(o.GetLimits().GetLimitedBy(), "api") {
-			return true
-		}
-		shares := o.GetUser() == j.GetUser() && (p.perUserTotal > 0 || (p.perUserInQueue > 0 || spendsTurns) && o.GetQueue() == j.GetQueue())
+		shares := o.GetUser() == j.GetUser() && (p.perUserTotal > 0 || p.perUserInQueue > 0 && o.GetQueue() == j.GetQueue())
 		for _, limit := range strings.Fields(j.GetLimits().GetLimitedBy()) {
 			shares = shares || strings.Contains(o.GetLimits().GetLimitedBy(), limit) && (limit == "api" || o.GetUser() == j.GetUser())
 		}

@@ -28,6 +28,8 @@ const (
 // traits are what a world has. Each is drawn on its own.
 type traits struct {
 	affinities, failures, discards, deaths, singleAttempts, needs, twoQueues, shares bool
+	// anyLanes: the mode is set on the queues, and the workers take from "*".
+	anyLanes bool
 
 	// The numbers of the limits; nil: there is no such limit.
 	cluster, user, key           *logv1.LimitNumbers
@@ -92,12 +94,13 @@ type world struct {
 	err   error
 }
 
-func newWorld(seed uint64, watch func(*world, *logv1.Batch, fsm.Outcome) error) *world {
-	w := &world{still: still{m: fsm.New(), wall: 1_000_000, lead: 1}, dice: dice{seed}, jobs: map[uint64]*worldJob{}}
+func newWorld(seed uint64, m *fsm.Machine, watch func(*world, *logv1.Batch, fsm.Outcome) error) *world {
+	w := &world{still: still{m: m, wall: 1_000_000, lead: 1}, dice: dice{seed}, jobs: map[uint64]*worldJob{}}
 	if watch != nil {
 		w.watch = func(b *logv1.Batch, out fsm.Outcome) error { return watch(w, b, out) }
 	}
 	w.drawTraits()
+	w.anyLanes = seed%4 == 3 && !w.twoQueues
 	w.configure()
 	w.drawWorkers()
 	w.drawSorts()
@@ -137,7 +140,13 @@ func (w *world) configure() {
 	if w.singleAttempts {
 		s.Limits.MaxAttempts = proto.Int32(1)
 	}
-	if w.shares {
+	ofQueues := &logv1.QueueSettings{MaxRunningPerUser: &w.perUserInQueue}
+	switch {
+	case w.anyLanes && w.shares:
+		ofQueues.Mode = share.Enum()
+	case w.anyLanes:
+		s.DefaultMode, ofQueues.Mode = share.Enum(), inTurns.Enum()
+	case w.shares:
 		s.DefaultMode = share.Enum()
 	}
 	w.send(settingsCommand(s))
@@ -148,7 +157,7 @@ func (w *world) configure() {
 		}
 	}
 	for _, queue := range []string{"q", "r"} {
-		w.send(&logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: queue, Settings: &logv1.QueueSettings{MaxRunningPerUser: &w.perUserInQueue}}}})
+		w.send(&logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: queue, Settings: proto.CloneOf(ofQueues)}}})
 	}
 }
 
@@ -244,6 +253,9 @@ func (w *world) enqueue(s *jobSort) {
 func (w *world) start(r *logv1.Register) {
 	r = proto.CloneOf(r)
 	r.Name, r.Nonce = fmt.Sprint("w", len(w.workers)), 1
+	if w.anyLanes {
+		r.Lanes[0].Chain = []string{"*"}
+	}
 	k := &worker{Register: r, beatMs: w.wall + worldHeartbeatMs, failures: map[[2]string]int{}, lastFailureMs: map[[2]string]int64{}}
 	k.session = w.send(&logv1.Command{Op: &logv1.Command_Register{Register: r}})[0].GetSession().GetSession()
 	w.workers = append(w.workers, k)
@@ -356,6 +368,7 @@ func (l worldLane) takes(spec *logv1.NewJob, runs []*worldRun) bool {
 		load = append(load, naiveLoad{uint32(r.lane), &naiveJob{spec: r.job.sort.spec, exact: true}})
 	}
 	room := (&naiveSession{lanes: l.GetLanes(), memory: l.GetMemoryBytes(), resources: l.GetResources()}).room(load, uint32(l.lane))
-	return l.GetLanes()[l.lane].GetChain()[0] == spec.GetQueue() && (len(l.GetKinds()) == 0 || slices.Contains(l.GetKinds(), spec.GetKind())) &&
+	line := l.GetLanes()[l.lane].GetChain()[0]
+	return (line == "*" || line == spec.GetQueue()) && (len(l.GetKinds()) == 0 || slices.Contains(l.GetKinds(), spec.GetKind())) &&
 		room.slots > 0 && room.fits(&naiveJob{spec: spec, exact: true})
 }

@@ -59,7 +59,7 @@ func runSeeds(t *testing.T, seeds []uint64, run func(seed uint64) error) {
 func TestNaive(t *testing.T) {
 	seen := map[string]int{}
 	eachCoveringSeed(t, *histories, func(seed uint64) error {
-		h, m, n := newHistory(seed), fsm.New(), newNaive()
+		h, m, n := newHistory(seed), fsm.NewWithFormerTurns(), newNaive()
 		trail, parked := []string{}, parkedLanes{}
 		h.noRepairs, h.resumes = true, false
 		for range *batches {

@@ -448,6 +448,8 @@ const (
 	ShareWindowMs = 300_000
 	// unitsPerCharge keeps a charge divided by the largest weight above zero.
 	unitsPerCharge = 1024
+	// milliPerSlot is the unit of the slots that a job displaces.
+	milliPerSlot = 1000
 	// A user's estimated run time starts at firstEstimateMs, and each run contributes a quarter.
 	firstEstimateMs = 1000
 	estimateDivisor = 4

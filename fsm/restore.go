@@ -135,7 +135,7 @@ func (m *machine) loadMore(k kind, body []byte) error {
 		return nil
 	case kindTurn:
 		t, err := decode(body, &logv1.TurnRecord{})
-		m.turns.Load(turn{user: t.GetUser(), line: t.GetLine(), fence: t.GetFence()})
+		m.turns.Load(turnOf(t))
 		return err
 	case kindNode:
 		n, err := decode(body, &logv1.SetNode{})

@@ -21,6 +21,7 @@ const (
 	formatBounds    = 9
 	formatReplay    = 10
 	formatFull      = 10
+	formatTurns     = 10
 )
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.

@@ -91,7 +91,7 @@ func (s *snapshot) write(e *encoder) {
 	s.keys.Scan(func(_ string, k *logv1.KeyRecord) bool { return e.frame(kindKey, k) })
 	s.keyLog.write(e)
 	s.turns.Scan(func(t turn) bool {
-		return e.frame(kindTurn, &logv1.TurnRecord{User: t.user, Line: t.line, Fence: t.fence})
+		return e.frame(kindTurn, t.record())
 	})
 	s.nodes.Scan(func(_ string, n *logv1.SetNode) bool { return e.frame(kindNode, n) })
 	s.decisions.Scan(func(_ uint64, d *logv1.DecisionRecord) bool { return e.frame(kindDecision, d) })

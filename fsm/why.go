@@ -315,7 +315,6 @@ func (q *inquiry) compareLanes() {
 		}
 		return t
 	}
-	q.standInLines(tallyOf(nil))
 	suggested := scheduler.Offer{Chain: []string{q.job.Queue}, Counted: true, Resources: usesOf(q.job).Needs}
 	best := &candidate{offer: suggested, changes: []Change{{Kind: ChangeAddLane, Queue: q.job.Queue, User: q.job.User}}}
 	if q.strange {
@@ -329,7 +328,7 @@ func (q *inquiry) compareLanes() {
 	}
 	for i, c := range list {
 		after, raises := q.lift(c.ended)
-		s, stands := tallyOf(c.offer.Scope).Ahead(c.offer, q.withFlow(after.assumption()))
+		s, stands := tallyOf(c.offer.Scope).Ahead(c.offer, q.withFlow(after.assumption(), c))
 		if !stands {
 			panic("broken invariant: a lane that could take the job never gets it")
 		}
@@ -340,6 +339,7 @@ func (q *inquiry) compareLanes() {
 			best = c
 		}
 	}
+	q.standInLines(tallyOf(nil), best)
 	q.answer.Lane, q.answer.Estimated = best.name, best.estimated || best.name != nil && q.isEstimate(best)
 	q.start(best.raises...)
 	q.start(best.changes...)
@@ -350,12 +350,12 @@ func (q *inquiry) compareLanes() {
 }
 
 // standInLines says where the job stands, unless something keeps it out of the lines.
-func (q *inquiry) standInLines(tally *scheduler.Tally) {
+func (q *inquiry) standInLines(tally *scheduler.Tally, lane *candidate) {
 	if q.job.State == scheduled || q.held {
 		return
 	}
 	for _, line := range []string{q.job.Queue, scheduler.Any} {
-		if s, stands := tally.Ahead(scheduler.Offer{Chain: []string{line}}, q.withFlow(scheduler.Assumption{})); stands {
+		if s, stands := tally.Ahead(scheduler.Offer{Chain: []string{line}}, q.withFlow(scheduler.Assumption{}, lane)); stands {
 			s.Estimated = s.Estimated || q.mayHoldPlaces()
 			q.answer.Lines = append(q.answer.Lines, linePlace(s))
 		}

@@ -97,9 +97,15 @@ func hasGate(j *logv1.Job, id gateID) bool {
 	return false
 }
 
-// withFlow completes an assumption: the job's own gates are open, and lines go by their accounts.
-func (q *inquiry) withFlow(as scheduler.Assumption) scheduler.Assumption {
-	as.Turns = turnsOf{q.m}
+// withFlow completes an assumption: the job's own gates are open, and lines go by their accounts, as
+// this lane would charge them.
+func (q *inquiry) withFlow(as scheduler.Assumption, lane *candidate) scheduler.Assumption {
+	as.Turns, as.Kept = turnsOf{q.m}, q.keptTurns
+	if lane.session != nil && q.rules >= formatTurns {
+		as.Sized = func(step int64, uses *scheduler.Shape) int64 {
+			return slotMs(&logv1.Charges{MilliSlots: lane.session.displaced(lane.name.Lane, uses)}, step)
+		}
+	}
 	as.OpenGate = func(id gateID) bool { return hasGate(q.job, id) }
 	as.Share = func(name, user string) (account, floor, step int64) {
 		line := scheduler.Line{Name: name}

@@ -30,11 +30,12 @@ const (
 // limitMode is the mode of every limitHeap.
 var limitMode = Share
 
-// rank is what a group needs in heaps that go by accounts. It lies beside the groups, so that a
-// board without such heaps has none.
+// rank is what a group needs in heaps that go by accounts or kept turns. It lies beside the groups, so
+// that a board without such heaps has none.
 type rank struct {
 	accounts [3]int64 // by heapKind
 	at       int32    // in part.scarce
+	keptAt   [2]int32 // in part.kept, plus 1
 }
 
 func (b *Board) rankOf(number uint32) *rank {

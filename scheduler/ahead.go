@@ -22,8 +22,26 @@ type Assumption struct {
 	// next claim, and what each claim adds. nil: such a line is counted like round robin.
 	Share func(line, user string) (account, floor, step int64)
 	// Turns are asked for the turn of the job's user when the job is not on the roll; else they may
-	// be nil.
+	// be nil. After Board.HonorQueueModes they are required.
 	Turns Turns
+	// Kept returns what Board.SetKept was told. nil: no job has kept a turn.
+	Kept func(line, user string) []Kept
+	// Sized returns what a step of Share becomes for a job of a shape. nil: it stays.
+	Sized func(step int64, uses *Shape) int64
+}
+
+func (as *Assumption) keptIn(line, user string) []Kept {
+	if as.Kept == nil {
+		return nil
+	}
+	return as.Kept(line, user)
+}
+
+func (as *Assumption) sized(step int64, uses *Shape) int64 {
+	if as.Sized == nil {
+		return step
+	}
+	return as.Sized(step, uses)
 }
 
 // UserAhead is a user with jobs that go first.
@@ -67,17 +85,36 @@ func (t *Tally) Ahead(offer Offer, as Assumption) (Standing, bool) {
 	if !l.jobIsOpen() {
 		return Standing{}, false
 	}
-	l.mode = t.roll.mode
-	if l.name != Any {
-		if q, known := t.roll.queues.Get(l.name); known {
-			l.mode = q.mode
+	s := l.standing()
+	if q, _ := t.roll.queues.Get(t.job.Queue); l.name == Any && t.roll.honorsModes && !offer.OnlyUser && (q.hasMode || l.otherModes) {
+		own := l
+		own.name = t.job.Queue
+		switch {
+		case !l.otherQueues:
+			s = own.standing()
+		case s.Waiting <= maxReplayedJobs:
+			l.standByReplay(&s)
+		default:
+			if inQueue := own.standing(); q.hasMode && inQueue.Claims > s.Claims {
+				s = inQueue
+			}
+			s.Estimated = true
 		}
 	}
-	first := l.sumUp()
-	s := Standing{Line: l.name, Position: position, Mode: l.mode, Estimated: l.flows || l.mode == Share && !offer.OnlyUser}
-	l.stand(&s)
-	s.Claims += first
+	s.Line, s.Position, s.Claims = l.name, position, s.Claims+l.first
 	return s, true
+}
+
+// standing is where the job stands by the mode of the line, without the jobs of earlier lines.
+func (l *line) standing() Standing {
+	l.mode = l.tally.roll.mode
+	if q, known := l.tally.roll.queues.Get(l.name); known {
+		l.mode = q.mode
+	}
+	l.first = l.sumUp()
+	s := Standing{Mode: l.mode, Estimated: l.flows || l.mode == Share && !l.offer.OnlyUser}
+	l.stand(&s)
+	return s
 }
 
 // line is the one line of an offer in which the job is found.
@@ -88,7 +125,13 @@ type line struct {
 	name    string
 	earlier []string // lines that are tried before: their jobs all go first
 	mode    Mode
-	flows   bool // sumUp met a job with a limit or an affinity
+
+	// What sumUp found:
+	flows                   bool      // a job with a limit or an affinity
+	first                   uint64    // jobs of earlier lines
+	groups                  []uint32  // those in the line, up to maxReplayedJobs
+	otherQueues, otherModes bool      // a queue besides the job's; one with its own mode
+	ownFirst, ownKept       *standing // the best job of the job's user, and the best that has kept a turn
 }
 
 // place of a queue in the chain.
@@ -153,6 +196,7 @@ func (l *line) jobIsOpen() bool {
 func (l *line) sumUp() (first uint64) {
 	t := l.tally
 	clear(t.users)
+	l.groups, l.ownFirst, l.ownKept = nil, &t.self, nil
 	var last *queue
 	var at place
 	counted, uses := false, t.job.Uses() // of the job itself
@@ -185,26 +229,72 @@ func (l *line) sumUp() (first uint64) {
 			whole.add(&t.self, &t.self)
 			of, counted = &whole, true
 		}
-		t.users[g.user].merge(of, turn)
+		l.merge(g.user, of, turn, &of.part.uses)
+		l.note(uint32(i), of)
 	}
 	if !counted {
 		alone := tallied{waiting: 1, best: t.self}
-		t.users[t.own].merge(&alone, l.as.Turns.Turn(l.name, t.job.User))
+		l.merge(t.own, &alone, l.as.Turns.Turn(l.name, t.job.User), &uses)
 	}
-	t.users[t.own].merge(&t.sameKey, t.users[t.own].turn)
+	l.merge(t.own, &t.sameKey, t.users[t.own].turn, &uses)
 	return first
 }
 
-func (s *sum) merge(of *tallied, turn Fence) {
+// note keeps what a replay needs to know of a group in the line.
+func (l *line) note(number uint32, of *tallied) {
+	if l.name != Any || of.waiting == 0 {
+		return
+	}
+	if len(l.groups) < maxReplayedJobs {
+		l.groups = append(l.groups, number)
+	}
+	if q := of.part.queue; q.name != l.tally.job.Queue {
+		l.otherQueues, l.otherModes = true, l.otherModes || l.tally.stateOf(q).hasMode
+	}
+}
+
+// merge adds a group to the sum of its user.
+func (l *line) merge(user uint32, of *tallied, turn Fence, uses *Shape) {
 	if of.waiting == 0 {
 		return
 	}
-	if s.waiting == 0 || of.best.older(&s.oldest) {
-		s.oldest = of.best
+	s, due := &l.tally.users[user], due{turn: turn, oldest: of.best}
+	if l.mode != FIFO && !l.offer.OnlyUser && l.tally.roll.hasKept {
+		if turn, kept := keptBy(l.as.keptIn(l.name, l.tally.nameOf(user)), &of.best); kept {
+			due.turn, due.kept = turn, true
+		}
 	}
-	s.turn = turn
+	if s.waiting == 0 || due.before(&s.due) {
+		s.due, s.uses = due, uses
+	}
 	s.waiting += of.waiting
 	s.ahead += of.ahead
+	if user != l.tally.own {
+		return
+	}
+	if of.best.ahead(l.ownFirst) {
+		l.ownFirst = &of.best
+	}
+	if due.kept && (l.ownKept == nil || of.best.ahead(l.ownKept)) {
+		l.ownKept = &of.best
+	}
+}
+
+// due is what decides a user's position in the first round.
+type due struct {
+	turn   Fence
+	kept   bool
+	oldest standing // of the best jobs of the groups with this turn
+}
+
+func (d *due) before(other *due) bool {
+	if d.turn != other.turn {
+		return d.turn < other.turn
+	}
+	if d.kept != other.kept {
+		return other.kept
+	}
+	return d.oldest.older(&other.oldest)
 }
 
 // stand works out what goes first in the line. By rank, in fifo and for a worker of one user:
@@ -214,9 +304,18 @@ func (s *sum) merge(of *tallied, turn Fence) {
 // left:
 //
 //	claims ahead = r + sum over the other users v of min(jobs of v, r + [v stands ahead now])
+//
+// A kept turn changes only who stands ahead now, and which job its user starts first.
 func (l *line) stand(s *Standing) {
 	t := l.tally
-	own := t.users[t.own]
+	own := &t.users[t.own]
+	if kept := l.ownKept; kept != nil && kept.priority == l.ownFirst.priority {
+		if kept.id == t.self.id {
+			own.ahead = 0
+		} else if t.self.ahead(kept) {
+			own.ahead++
+		}
+	}
 	s.UserPosition, s.UserWaiting = uint64(own.ahead)+1, uint64(own.waiting)
 	for i := range t.users {
 		u := &t.users[i]
@@ -224,11 +323,11 @@ func (l *line) stand(s *Standing) {
 		jobs := u.ahead
 		switch {
 		case l.mode == FIFO || l.offer.OnlyUser || i == int(t.own) || u.waiting == 0:
-		case l.mode == Share && l.as.Share != nil:
+		case l.mode == Share && l.as.Share != nil && (!own.kept || own.ahead > 0):
 			jobs = l.sharedAhead(uint32(i))
 		default:
 			rounds := own.ahead
-			if u.turn < own.turn || u.turn == own.turn && u.oldest.older(&own.oldest) {
+			if u.before(&own.due) {
 				rounds++
 			}
 			jobs = min(u.waiting, rounds)
@@ -252,16 +351,16 @@ func (l *line) sharedAhead(user uint32) uint32 {
 	account, floor, step := l.as.Share(l.name, t.job.User)
 	goal := account
 	if own.ahead > 0 {
-		goal = floor + min(step, mostAccount/int64(own.ahead))*int64(own.ahead)
+		goal = floor + min(l.as.sized(step, own.uses), mostAccount/int64(own.ahead))*int64(own.ahead)
 	}
 	account, floor, step = l.as.Share(l.name, t.nameOf(user))
-	if winsTies := other.turn < own.turn || other.turn == own.turn && other.oldest.older(&own.oldest); !winsTies {
+	if winsTies := other.before(&own.due); !winsTies {
 		goal--
 	}
 	if account > goal {
 		return 0
 	}
-	return uint32(min(1+max(goal-floor, 0)/max(step, 1), int64(other.waiting)))
+	return uint32(min(1+max(goal-floor, 0)/max(l.as.sized(step, other.uses), 1), int64(other.waiting)))
 }
 
 // mostAccount keeps an estimate from overflowing.
@@ -313,9 +412,9 @@ type tallied struct {
 
 // sum is what a user has in a line.
 type sum struct {
-	turn           Fence
+	due
 	waiting, ahead uint32
-	oldest         standing // of the best jobs of its groups
+	uses           *Shape // of due.oldest
 }
 
 // Tally sums up. The job need not be on the roll; if it is, under its id, it is left out. Jobs that

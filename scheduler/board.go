@@ -38,9 +38,10 @@ type Board struct {
 	coordinators map[string]*coordinator
 	tops         *btree.BTreeG[*sequenced] // the same jobs by queue, highest priority first
 
-	ranks   []rank            // of groups, by number, as far as they need any
-	limits  map[string]*limit // shared with the views
-	holds   map[holder][]Hold // likewise
+	ranks   []rank              // of groups, by number, as far as they need any
+	limits  map[string]*limit   // shared with the views
+	holds   map[holder][]Hold   // likewise
+	kept    map[lineUser][]Kept // likewise
 	keys    map[Gate]*key
 	firsts  map[JobID]uint32 // the backlogs of keyed jobs that stand
 	fronts  *btree.BTreeG[front]
@@ -83,6 +84,7 @@ func NewBoard(turns Turns, defaultMode Mode) *Board {
 
 		limits: make(map[string]*limit),
 		holds:  make(map[holder][]Hold),
+		kept:   make(map[lineUser][]Kept),
 		keys:   make(map[Gate]*key),
 		firsts: make(map[JobID]uint32),
 		fronts: btree.NewBTreeGOptions(frontLess, btree.Options{NoLocks: true}),
@@ -463,16 +465,33 @@ func (b *Board) refresh(number uint32) {
 func (b *Board) SetMode(name string, m Mode) {
 	q := b.queueOf(name)
 	q.hasMode = true
+	b.noteQueue(q)
 	b.applyMode(q, m)
 	for _, v := range b.views {
 		v.board.SetMode(name, m)
 	}
 }
 
+// HonorQueueModes makes the line "*" leave the choice among a queue's jobs to that queue's line, if
+// SetMode gave it a mode. See Pick.Delegated.
+func (b *Board) HonorQueueModes() {
+	b.roll.honorsModes = true
+	for _, v := range b.views {
+		v.board.HonorQueueModes()
+	}
+}
+
+// HasOwnOrder reports whether the line "*" leaves the choice to this queue's line.
+func (b *Board) HasOwnOrder(name string) bool {
+	q := b.queues[name]
+	return q != nil && q.hasMode && b.roll.honorsModes
+}
+
 // ClearMode gives a queue the default mode again, as if SetMode had not been called.
 func (b *Board) ClearMode(name string) {
 	if q := b.queues[name]; q != nil {
 		q.hasMode = false
+		b.noteQueue(q)
 		b.applyMode(q, b.roll.mode)
 	}
 	for _, v := range b.views {

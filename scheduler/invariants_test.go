@@ -296,7 +296,7 @@ func checkRoll(b *Board) error {
 	}
 	parts, groups := 0, 0
 	for name, q := range b.queues {
-		if s, ok := b.roll.queues.Get(name); !ok || s != (queueState{q.mode, q.closed}) {
+		if s, ok := b.roll.queues.Get(name); !ok || s != (queueState{q.mode, q.hasMode, q.closed}) {
 			return fmt.Errorf("queue %s: the roll has %+v %v", name, s, ok)
 		}
 		if err := checkBacklog("queue "+name, &b.roll.jobs, &q.waiting, byPlace); err != nil {

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -9,31 +10,79 @@ type Pick struct {
 	Job      Job
 	Line     string // the line it was found in: a queue's name or Any
 	Position int    // of that line in the offer's chain
+	// Passed is the job that the line would have given without kept turns; 0: this one.
+	Passed JobID
+	// Delegated: the line "*" chose a job of Sponsor in a queue with its own mode, and that queue's
+	// line then chose Job. The claim spends Sponsor's turn in "*", and that of Job's user in the queue.
+	Delegated bool
+	Sponsor   string
+}
+
+// TurnOf returns the user whose turn in Line the pick spends.
+func (p *Pick) TurnOf() string {
+	if p.Delegated {
+		return p.Sponsor
+	}
+	return p.Job.User
 }
 
 // Next returns the job that the offer gets: the chain is tried left to right.
 // It takes nothing and changes nothing. Cost: queues in the chain x shapes in use,
 // plus the queues in which the chosen user waits (for "*"), plus exclusions;
 // never the backlog.
-func (b *Board) Next(offer Offer) (Pick, bool) {
+func (b *Board) Next(offer Offer) (pick Pick, found bool) {
 	if offer.Scope != nil {
 		return b.nextIn(offer)
 	}
 	s := search{board: b, offer: offer}
 	s.prepare()
 	for position, line := range offer.Chain {
-		var best *standing
-		switch {
-		case line == Any:
-			best = s.inStar()
-		case b.queues[line] != nil && !b.queues[line].closed:
-			best = s.inQueue(b.queues[line])
-		}
-		if best != nil {
-			return Pick{Job: b.jobOf(best), Line: line, Position: position}, true
+		if pick.Line, pick.Position = line, position; s.inLine(&pick) {
+			return pick, true
 		}
 	}
 	return Pick{}, false
+}
+
+// inLine completes a pick that names a line, and reports whether that line has a job.
+func (s *search) inLine(pick *Pick) bool {
+	b := s.board
+	var q *queue
+	var next *standing
+	if pick.Line == Any {
+		next = s.inStar()
+	} else if q = b.queues[pick.Line]; q != nil && !q.closed {
+		next = s.inQueue(q)
+	}
+	if next == nil {
+		return false
+	}
+	best := s.inTurn(q, next)
+	if best.id != next.id {
+		pick.Passed = next.id
+	}
+	if q == nil && b.roll.honorsModes && !s.offer.OnlyUser {
+		best = s.delegate(pick, best)
+	}
+	pick.Job = b.jobOf(best)
+	return true
+}
+
+// delegate returns the job that starts when the line "*" has chosen one.
+func (s *search) delegate(pick *Pick, chosen *standing) *standing {
+	g := s.board.group(chosen.group)
+	q := s.board.part(g).queue
+	if !q.hasMode {
+		return chosen
+	}
+	next := cmp.Or(s.inQueue(q), chosen) // a filter looks only so far
+	best := s.inTurn(q, next)
+	if pick.Delegated, pick.Sponsor = true, s.board.roll.users.get(g.user).name; best.id != next.id {
+		pick.Passed = next.id
+	} else if pick.Passed != 0 && s.board.roll.queueOf(s.board.group(s.board.inLines(pick.Passed).group)) == q {
+		pick.Passed = 0 // the queue would have been served anyway
+	}
+	return best
 }
 
 // candidate is a user with the best job that an offer may take in a part.
@@ -271,7 +320,8 @@ func (s *search) ofUser(user uint32) (best *standing) {
 // claim and nothing else happened: after a job of a coordinator the next one of it stands in the
 // lines. It borrows the board: jobs are really taken, under turns of its own, and put back;
 // afterwards the board answers as before. So it needs the board alone, like a change. A pick costs
-// what a claim and an enqueue cost. Accounts and gates stay as they are.
+// what a claim and an enqueue cost. Accounts, gates and kept turns stay as they are, and only the
+// turns of each pick's Line change.
 func (b *Board) Preview(offer Offer, n int) []Pick {
 	facts := b.turns
 	later := &laterTurns{Turns: facts, later: make(map[lineUser]Fence)}
@@ -285,8 +335,8 @@ func (b *Board) Preview(offer Offer, n int) []Pick {
 		picks = append(picks, pick)
 		b.Remove(pick.Job.ID)
 		if !offer.OnlyUser {
-			later.serve(pick.Line, pick.Job.User)
-			b.Served(pick.Line, pick.Job.User)
+			later.serve(pick.Line, pick.TurnOf())
+			b.Served(pick.Line, pick.TurnOf())
 		}
 	}
 	b.turns = facts
@@ -297,7 +347,7 @@ func (b *Board) Preview(offer Offer, n int) []Pick {
 		b.Add(pick.Job)
 	}
 	for _, pick := range picks {
-		b.Served(pick.Line, pick.Job.User)
+		b.Served(pick.Line, pick.TurnOf())
 	}
 	return picks
 }

@@ -47,6 +47,8 @@ type part struct {
 	star   userHeap              // open groups, as the line "*" serves their users
 	scarce userHeap              // open groups by their accounts under the limit per cluster, if it has one
 	away   heap[uint32, byFront] // closed groups, by their best job
+	kept   [2]keptHeap           // by heapKind
+	keptAt int32                 // in line.kept, or gone
 	starAt int32                 // in line; gone: closed queue or no open user
 	jobs   int                   // in its groups
 }
@@ -54,6 +56,7 @@ type part struct {
 // starLine is the parts of one shape as the line "*" serves them.
 type starLine struct {
 	partHeap
+	kept   heap[*part, byKeptTop] // the parts of open queues with kept turns
 	uses   Shape
 	parts  int       // that refer to it, also those that are not in the heap
 	limits [3]*limit // as in uses.Flow
@@ -152,13 +155,14 @@ func (b *Board) partOf(q *queue, job *Job) *part {
 	if there {
 		return q.parts[at]
 	}
-	p := &part{board: b, queue: q, size: SizeOf(uses.MemoryBytes), uses: uses, starAt: gone}
+	p := &part{board: b, queue: q, size: SizeOf(uses.MemoryBytes), uses: uses, starAt: gone, keptAt: gone}
 	if len(uses.Needs) > 0 || uses.Flow != nil || uses.Resumes || uses.MemoryBytes != p.size.Bytes() {
 		p.shape = &p.uses
 	}
 	p.own.order = byTurn{board: b, mode: &q.mode}
 	p.star.order = byTurn{board: b, mode: &b.roll.mode, kind: starHeap}
 	p.scarce.order = byTurn{board: b, mode: &limitMode, kind: limitHeap}
+	p.kept[ownHeap].order, p.kept[starHeap].order = byKept{b, ownHeap}, byKept{b, starHeap}
 	p.away.order = byFront{b}
 	p.number = b.roll.parts.add(p)
 	q.parts = slices.Insert(q.parts, at, p)
@@ -201,6 +205,9 @@ func (p *part) enter(number uint32) {
 	}
 	p.own.push(p.own.order.item(number))
 	p.star.push(p.star.order.item(number))
+	if len(p.board.kept) > 0 {
+		p.indexKept(number, true)
+	}
 	p.settle()
 }
 
@@ -216,6 +223,9 @@ func (p *part) leave(number uint32) {
 	}
 	p.own.remove(at.own)
 	p.star.remove(at.star)
+	if len(p.board.kept) > 0 {
+		p.indexKept(number, false)
+	}
 	p.settle()
 }
 
@@ -231,12 +241,18 @@ func (p *part) moved(number uint32) {
 	}
 	refresh(&p.own, at.own)
 	refresh(&p.star, at.star)
+	if len(p.board.kept) > 0 {
+		p.indexKept(number, true)
+	}
 	p.settle()
 }
 
 // settle gives the part its position in the line "*" after its star heap, or
 // whether its queue is closed, changed.
 func (p *part) settle() {
+	if p.keptAt != gone || len(p.kept[starHeap].items) > 0 {
+		p.settleKept()
+	}
 	line := p.line
 	stands, should := p.starAt != gone, !p.queue.closed && len(p.star.items) > 0
 	switch {

@@ -8,6 +8,9 @@ const (
 	maxLooksInGroup = 250
 	maxLooksInPart  = 1000
 
+	// maxKeptTurns is how many jobs of a user can keep a turn in one line: the oldest ones.
+	maxKeptTurns = 64
+
 	// MaxNameBytes is the longest name of a queue or a counted resource.
 	MaxNameBytes = 64
 	// Any is the name of the line over all queues. It stands last in a chain.

@@ -33,13 +33,17 @@ type Roll struct {
 	keyed records[keyed]
 	shut  btree.Set[string] // limits that are closed as a whole
 
-	views map[ScopeID]*Roll // only in copies: of the jobs that workers with these scopes get
+	honorsModes bool // see Board.HonorQueueModes
+
+	hasKept bool              // only in copies: some job has kept a turn
+	views   map[ScopeID]*Roll // only in copies: of the jobs that workers with these scopes get
 }
 
 // queueState is what binds all jobs of a queue.
 type queueState struct {
-	mode   Mode
-	closed bool
+	mode    Mode
+	hasMode bool
+	closed  bool
 }
 
 func newRoll(mode Mode) Roll {
@@ -50,7 +54,7 @@ func newRoll(mode Mode) Roll {
 func (b *Board) Roll() *Roll {
 	r := &Roll{mode: b.roll.mode, queues: *b.roll.queues.Copy(), parts: b.roll.parts.copy(), users: b.roll.users.copy(),
 		groups: b.roll.groups.copy(), jobs: b.roll.jobs.copy(), sequence: b.roll.sequence.Copy(), busy: *b.roll.busy.Copy(),
-		keyed: b.roll.keyed.copy(), shut: *b.roll.shut.Copy()}
+		keyed: b.roll.keyed.copy(), shut: *b.roll.shut.Copy(), honorsModes: b.roll.honorsModes, hasKept: len(b.kept) > 0}
 	if len(b.views) > 0 {
 		r.views = make(map[ScopeID]*Roll, len(b.views))
 	}
@@ -72,7 +76,7 @@ func (r *Roll) Of(scope *Scope) *Roll {
 }
 
 func (b *Board) noteQueue(q *queue) {
-	b.roll.queues.Set(q.name, queueState{mode: q.mode, closed: q.closed})
+	b.roll.queues.Set(q.name, queueState{mode: q.mode, hasMode: q.hasMode, closed: q.closed})
 }
 
 // WaitingUser is a user who waits in a queue.

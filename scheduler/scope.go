@@ -171,7 +171,7 @@ func (b *Board) AddWorker(scope *Scope, kindOf func(JobID) string) {
 		return
 	}
 	v := &view{scope: scope, board: NewBoard(turnsOfBoard{b}, b.roll.mode), workers: 1}
-	v.board.limits, v.board.holds = b.limits, b.holds
+	v.board.limits, v.board.holds, v.board.kept, v.board.roll.honorsModes = b.limits, b.holds, b.kept, b.roll.honorsModes
 	for name, q := range b.queues { // in any order: a board does not depend on it
 		if q.hasMode {
 			v.board.SetMode(name, q.mode)

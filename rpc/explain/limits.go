@@ -178,6 +178,8 @@ func bypassText(d *logv1.DecisionRecord) string {
 		return text + ", because the worker was warm for its affinity"
 	case logv1.Bypass_BYPASS_OVERDUE:
 		return text + ", because warm jobs had passed it for affinity_wait"
+	case logv1.Bypass_BYPASS_KEPT_TURN:
+		return text + ", because of an earlier turn that was kept while a job could not start"
 	}
 	return ""
 }

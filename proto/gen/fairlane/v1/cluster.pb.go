@@ -3563,7 +3563,7 @@ type Decision struct {
 	Redacted bool `protobuf:"varint,22,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// account_ms is, in the mode share, how far the user's weighted run time was ahead of the line.
 	AccountMs int64 `protobuf:"varint,23,opt,name=account_ms,json=accountMs,proto3" json:"account_ms,omitempty"`
-	// bypass is "hold", "limit", "affinity" or "overdue" if the job went ahead of its turn for that
+	// bypass is "hold", "limit", "affinity", "overdue" or "kept_turn" if the job went ahead of its turn for that
 	// reason. bypassed_job is the job whose turn it was, if that is known.
 	Bypass        string `protobuf:"bytes,24,opt,name=bypass,proto3" json:"bypass,omitempty"`
 	BypassedJob   uint64 `protobuf:"varint,25,opt,name=bypassed_job,json=bypassedJob,proto3" json:"bypassed_job,omitempty"`

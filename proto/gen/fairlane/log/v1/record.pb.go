@@ -245,6 +245,8 @@ const (
 	Bypass_BYPASS_AFFINITY Bypass = 3
 	// Warm jobs had passed it for affinity_wait. Since rules 9.
 	Bypass_BYPASS_OVERDUE Bypass = 4
+	// A job of its user had kept an earlier turn. Since rules 10.
+	Bypass_BYPASS_KEPT_TURN Bypass = 5
 )
 
 // Enum value maps for Bypass.
@@ -255,6 +257,7 @@ var (
 		2: "BYPASS_LIMIT",
 		3: "BYPASS_AFFINITY",
 		4: "BYPASS_OVERDUE",
+		5: "BYPASS_KEPT_TURN",
 	}
 	Bypass_value = map[string]int32{
 		"BYPASS_UNSPECIFIED": 0,
@@ -262,6 +265,7 @@ var (
 		"BYPASS_LIMIT":       2,
 		"BYPASS_AFFINITY":    3,
 		"BYPASS_OVERDUE":     4,
+		"BYPASS_KEPT_TURN":   5,
 	}
 )
 
@@ -1467,7 +1471,11 @@ type Charges struct {
 	// limit_charge is what the account of its scarce limit was charged; 0: nothing.
 	LimitCharge int64 `protobuf:"varint,6,opt,name=limit_charge,json=limitCharge,proto3" json:"limit_charge,omitempty"`
 	// limit_since_ms is 1 + the lease clock of that charge; 0: the claim is not timed for its limit. Since rules 9.
-	LimitSinceMs  int64 `protobuf:"varint,7,opt,name=limit_since_ms,json=limitSinceMs,proto3" json:"limit_since_ms,omitempty"`
+	LimitSinceMs int64 `protobuf:"varint,7,opt,name=limit_since_ms,json=limitSinceMs,proto3" json:"limit_since_ms,omitempty"`
+	// milli_slots that the job displaces, which multiply its run time; 0: one slot. Since rules 10.
+	MilliSlots int64 `protobuf:"varint,8,opt,name=milli_slots,json=milliSlots,proto3" json:"milli_slots,omitempty"`
+	// any charges run time to the line "*" too, if line is a queue that the claim reached through it. Since rules 10.
+	Any           *Charges `protobuf:"bytes,9,opt,name=any,proto3" json:"any,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1549,6 +1557,20 @@ func (x *Charges) GetLimitSinceMs() int64 {
 		return x.LimitSinceMs
 	}
 	return 0
+}
+
+func (x *Charges) GetMilliSlots() int64 {
+	if x != nil {
+		return x.MilliSlots
+	}
+	return 0
+}
+
+func (x *Charges) GetAny() *Charges {
+	if x != nil {
+		return x.Any
+	}
+	return nil
 }
 
 type SessionRecord struct {
@@ -1915,10 +1937,12 @@ func (x *KeyRecord) GetDigest() []byte {
 }
 
 type TurnRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Line          string                 `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
-	Fence         uint64                 `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	User  string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Line  string                 `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
+	Fence uint64                 `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
+	// kept are earlier turns that jobs of the user could not use, oldest job first. Since rules 10.
+	Kept          []*KeptTurn `protobuf:"bytes,4,rep,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1974,6 +1998,74 @@ func (x *TurnRecord) GetFence() uint64 {
 	return 0
 }
 
+func (x *TurnRecord) GetKept() []*KeptTurn {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+// KeptTurn has an effect only while the job is pending with this place.
+type KeptTurn struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	Place         uint64                 `protobuf:"varint,2,opt,name=place,proto3" json:"place,omitempty"`
+	Fence         uint64                 `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptTurn) Reset() {
+	*x = KeptTurn{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptTurn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptTurn) ProtoMessage() {}
+
+func (x *KeptTurn) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptTurn.ProtoReflect.Descriptor instead.
+func (*KeptTurn) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *KeptTurn) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *KeptTurn) GetPlace() uint64 {
+	if x != nil {
+		return x.Place
+	}
+	return 0
+}
+
+func (x *KeptTurn) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
 type UserRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1987,7 +2079,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2091,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2104,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UserRecord) GetName() string {
@@ -2048,7 +2140,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2152,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2165,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -2118,7 +2210,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2130,7 +2222,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2143,7 +2235,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -2278,7 +2370,7 @@ type DecisionRecord struct {
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2382,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2395,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -2488,7 +2580,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2592,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2513,7 +2605,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -2575,7 +2667,7 @@ type ScheduleRecord struct {
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2679,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2692,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -2742,7 +2834,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2754,7 +2846,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2767,7 +2859,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2848,7 +2940,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +2952,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2873,7 +2965,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -2935,7 +3027,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2947,7 +3039,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2960,7 +3052,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -3070,7 +3162,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3174,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3187,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -3155,7 +3247,7 @@ type BypassRecord struct {
 
 func (x *BypassRecord) Reset() {
 	*x = BypassRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3259,7 @@ func (x *BypassRecord) String() string {
 func (*BypassRecord) ProtoMessage() {}
 
 func (x *BypassRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3272,7 @@ func (x *BypassRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
 func (*BypassRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BypassRecord) GetJob() uint64 {
@@ -3235,7 +3327,7 @@ type TrackRecord struct {
 
 func (x *TrackRecord) Reset() {
 	*x = TrackRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3339,7 @@ func (x *TrackRecord) String() string {
 func (*TrackRecord) ProtoMessage() {}
 
 func (x *TrackRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3352,7 @@ func (x *TrackRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
 func (*TrackRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TrackRecord) GetSession() uint64 {
@@ -3343,7 +3435,7 @@ type UserSettingsRecord struct {
 
 func (x *UserSettingsRecord) Reset() {
 	*x = UserSettingsRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3447,7 @@ func (x *UserSettingsRecord) String() string {
 func (*UserSettingsRecord) ProtoMessage() {}
 
 func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3460,7 @@ func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
 func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UserSettingsRecord) GetName() string {
@@ -3397,7 +3489,7 @@ type LimitRecord struct {
 
 func (x *LimitRecord) Reset() {
 	*x = LimitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3501,7 @@ func (x *LimitRecord) String() string {
 func (*LimitRecord) ProtoMessage() {}
 
 func (x *LimitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3514,7 @@ func (x *LimitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitRecord.ProtoReflect.Descriptor instead.
 func (*LimitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LimitRecord) GetName() string {
@@ -3457,7 +3549,7 @@ type OverrideRecord struct {
 
 func (x *OverrideRecord) Reset() {
 	*x = OverrideRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3561,7 @@ func (x *OverrideRecord) String() string {
 func (*OverrideRecord) ProtoMessage() {}
 
 func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3574,7 @@ func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRecord.ProtoReflect.Descriptor instead.
 func (*OverrideRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OverrideRecord) GetLimit() string {
@@ -3539,7 +3631,7 @@ type GateRecord struct {
 
 func (x *GateRecord) Reset() {
 	*x = GateRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3643,7 @@ func (x *GateRecord) String() string {
 func (*GateRecord) ProtoMessage() {}
 
 func (x *GateRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3656,7 @@ func (x *GateRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GateRecord.ProtoReflect.Descriptor instead.
 func (*GateRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GateRecord) GetLimit() string {
@@ -3693,7 +3785,7 @@ type BucketRecord struct {
 
 func (x *BucketRecord) Reset() {
 	*x = BucketRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +3797,7 @@ func (x *BucketRecord) String() string {
 func (*BucketRecord) ProtoMessage() {}
 
 func (x *BucketRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +3810,7 @@ func (x *BucketRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
 func (*BucketRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BucketRecord) GetAmount() int64 {
@@ -3770,7 +3862,7 @@ type LineRecord struct {
 
 func (x *LineRecord) Reset() {
 	*x = LineRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3874,7 @@ func (x *LineRecord) String() string {
 func (*LineRecord) ProtoMessage() {}
 
 func (x *LineRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3795,7 +3887,7 @@ func (x *LineRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
 func (*LineRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LineRecord) GetLine() string {
@@ -3845,7 +3937,7 @@ type AccountRecord struct {
 
 func (x *AccountRecord) Reset() {
 	*x = AccountRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3949,7 @@ func (x *AccountRecord) String() string {
 func (*AccountRecord) ProtoMessage() {}
 
 func (x *AccountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3962,7 @@ func (x *AccountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
 func (*AccountRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AccountRecord) GetUser() string {
@@ -3959,7 +4051,7 @@ type WarmRecord struct {
 
 func (x *WarmRecord) Reset() {
 	*x = WarmRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4063,7 @@ func (x *WarmRecord) String() string {
 func (*WarmRecord) ProtoMessage() {}
 
 func (x *WarmRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4076,7 @@ func (x *WarmRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
 func (*WarmRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WarmRecord) GetSession() uint64 {
@@ -4027,7 +4119,7 @@ type OvertakenRecord struct {
 
 func (x *OvertakenRecord) Reset() {
 	*x = OvertakenRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4039,7 +4131,7 @@ func (x *OvertakenRecord) String() string {
 func (*OvertakenRecord) ProtoMessage() {}
 
 func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4052,7 +4144,7 @@ func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OvertakenRecord.ProtoReflect.Descriptor instead.
 func (*OvertakenRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OvertakenRecord) GetJob() uint64 {
@@ -4096,7 +4188,7 @@ type LimitHoldRecord struct {
 
 func (x *LimitHoldRecord) Reset() {
 	*x = LimitHoldRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4108,7 +4200,7 @@ func (x *LimitHoldRecord) String() string {
 func (*LimitHoldRecord) ProtoMessage() {}
 
 func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4121,7 +4213,7 @@ func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitHoldRecord.ProtoReflect.Descriptor instead.
 func (*LimitHoldRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LimitHoldRecord) GetLimit() string {
@@ -4222,7 +4314,7 @@ type EdgeRecord struct {
 
 func (x *EdgeRecord) Reset() {
 	*x = EdgeRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4326,7 @@ func (x *EdgeRecord) String() string {
 func (*EdgeRecord) ProtoMessage() {}
 
 func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4339,7 @@ func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
 func (*EdgeRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EdgeRecord) GetPrerequisite() uint64 {
@@ -4298,7 +4390,7 @@ type FollowUpRecord struct {
 
 func (x *FollowUpRecord) Reset() {
 	*x = FollowUpRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4402,7 @@ func (x *FollowUpRecord) String() string {
 func (*FollowUpRecord) ProtoMessage() {}
 
 func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4415,7 @@ func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
 func (*FollowUpRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FollowUpRecord) GetNumber() uint64 {
@@ -4398,7 +4490,7 @@ type VisitRecord struct {
 
 func (x *VisitRecord) Reset() {
 	*x = VisitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4502,7 @@ func (x *VisitRecord) String() string {
 func (*VisitRecord) ProtoMessage() {}
 
 func (x *VisitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4515,7 @@ func (x *VisitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitRecord.ProtoReflect.Descriptor instead.
 func (*VisitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *VisitRecord) GetNumber() uint64 {
@@ -4538,7 +4630,7 @@ type RepairRecord struct {
 
 func (x *RepairRecord) Reset() {
 	*x = RepairRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4550,7 +4642,7 @@ func (x *RepairRecord) String() string {
 func (*RepairRecord) ProtoMessage() {}
 
 func (x *RepairRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4563,7 +4655,7 @@ func (x *RepairRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRecord.ProtoReflect.Descriptor instead.
 func (*RepairRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RepairRecord) GetNumber() uint64 {
@@ -4639,7 +4731,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4651,7 +4743,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +4756,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CheckpointRecord) GetOwner() uint64 {
@@ -4852,7 +4944,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +4956,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +4969,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -4981,7 +5073,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\x12\x17\n" +
 	"\aends_ms\x18\x06 \x01(\x03R\x06endsMs\x12\x1e\n" +
 	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\x122\n" +
-	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xd4\x01\n" +
+	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xa1\x02\n" +
 	"\aCharges\x12\x14\n" +
 	"\x05costs\x18\x01 \x03(\x03R\x05costs\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\tR\x04line\x12\x1d\n" +
@@ -4991,7 +5083,10 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"charged_ms\x18\x04 \x01(\x03R\tchargedMs\x12\x18\n" +
 	"\apending\x18\x05 \x01(\x03R\apending\x12!\n" +
 	"\flimit_charge\x18\x06 \x01(\x03R\vlimitCharge\x12$\n" +
-	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\"\x82\x04\n" +
+	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\x12\x1f\n" +
+	"\vmilli_slots\x18\b \x01(\x03R\n" +
+	"milliSlots\x12*\n" +
+	"\x03any\x18\t \x01(\v2\x18.fairlane.log.v1.ChargesR\x03any\"\x82\x04\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -5026,11 +5121,16 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x03job\x18\x04 \x01(\x04R\x03job\x12\x17\n" +
 	"\amade_ms\x18\x05 \x01(\x03R\x06madeMs\x12\x0e\n" +
 	"\x02by\x18\x06 \x01(\tR\x02by\x12\x16\n" +
-	"\x06digest\x18\a \x01(\fR\x06digest\"J\n" +
+	"\x06digest\x18\a \x01(\fR\x06digest\"y\n" +
 	"\n" +
 	"TurnRecord\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\tR\x04line\x12\x14\n" +
+	"\x05fence\x18\x03 \x01(\x04R\x05fence\x12-\n" +
+	"\x04kept\x18\x04 \x03(\v2\x19.fairlane.log.v1.KeptTurnR\x04kept\"H\n" +
+	"\bKeptTurn\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x14\n" +
+	"\x05place\x18\x02 \x01(\x04R\x05place\x12\x14\n" +
 	"\x05fence\x18\x03 \x01(\x04R\x05fence\"T\n" +
 	"\n" +
 	"UserRecord\x12\x12\n" +
@@ -5373,13 +5473,14 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x18STEP_KIND_CHILDREN_ENDED\x10*\x12\x16\n" +
 	"\x12STEP_KIND_SIGNALED\x10+\x12\x1e\n" +
 	"\x1aSTEP_KIND_SIGNAL_TIMED_OUT\x10,\x12\x1f\n" +
-	"\x1bSTEP_KIND_RETRIED_BY_PARENT\x10-*l\n" +
+	"\x1bSTEP_KIND_RETRIED_BY_PARENT\x10-*\x82\x01\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
 	"\fBYPASS_LIMIT\x10\x02\x12\x13\n" +
 	"\x0fBYPASS_AFFINITY\x10\x03\x12\x12\n" +
-	"\x0eBYPASS_OVERDUE\x10\x04*\x8c\x01\n" +
+	"\x0eBYPASS_OVERDUE\x10\x04\x12\x14\n" +
+	"\x10BYPASS_KEPT_TURN\x10\x05*\x8c\x01\n" +
 	"\n" +
 	"TickResult\x12\x1b\n" +
 	"\x17TICK_RESULT_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -5435,7 +5536,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -5458,101 +5559,104 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*AnswerRecord)(nil),       // 18: fairlane.log.v1.AnswerRecord
 	(*KeyRecord)(nil),          // 19: fairlane.log.v1.KeyRecord
 	(*TurnRecord)(nil),         // 20: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),         // 21: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 22: fairlane.log.v1.Steps
-	(*Step)(nil),               // 23: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 24: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 25: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 26: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 27: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 28: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 29: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 30: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 31: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 32: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 33: fairlane.log.v1.UserSettingsRecord
-	(*LimitRecord)(nil),        // 34: fairlane.log.v1.LimitRecord
-	(*OverrideRecord)(nil),     // 35: fairlane.log.v1.OverrideRecord
-	(*GateRecord)(nil),         // 36: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 37: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 38: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 39: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 40: fairlane.log.v1.WarmRecord
-	(*OvertakenRecord)(nil),    // 41: fairlane.log.v1.OvertakenRecord
-	(*LimitHoldRecord)(nil),    // 42: fairlane.log.v1.LimitHoldRecord
-	(*EdgeRecord)(nil),         // 43: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 44: fairlane.log.v1.FollowUpRecord
-	(*VisitRecord)(nil),        // 45: fairlane.log.v1.VisitRecord
-	(*RepairRecord)(nil),       // 46: fairlane.log.v1.RepairRecord
-	(*CheckpointRecord)(nil),   // 47: fairlane.log.v1.CheckpointRecord
-	(*EndRecord)(nil),          // 48: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 49: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 50: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 51: fairlane.log.v1.State
-	(*Job)(nil),                // 52: fairlane.log.v1.Job
-	(*Lane)(nil),               // 53: fairlane.log.v1.Lane
-	(*Result)(nil),             // 54: fairlane.log.v1.Result
-	(Reason)(0),                // 55: fairlane.log.v1.Reason
-	(Mode)(0),                  // 56: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 57: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 58: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 59: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 60: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 61: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 62: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 63: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 64: fairlane.log.v1.LimitNumbers
-	(CheckpointType)(0),        // 65: fairlane.log.v1.CheckpointType
+	(*KeptTurn)(nil),           // 21: fairlane.log.v1.KeptTurn
+	(*UserRecord)(nil),         // 22: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 23: fairlane.log.v1.Steps
+	(*Step)(nil),               // 24: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 25: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 26: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 27: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 28: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 29: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 30: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 31: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 32: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 33: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 34: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 35: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 36: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 37: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 38: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 39: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 40: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 41: fairlane.log.v1.WarmRecord
+	(*OvertakenRecord)(nil),    // 42: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 43: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 44: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 45: fairlane.log.v1.FollowUpRecord
+	(*VisitRecord)(nil),        // 46: fairlane.log.v1.VisitRecord
+	(*RepairRecord)(nil),       // 47: fairlane.log.v1.RepairRecord
+	(*CheckpointRecord)(nil),   // 48: fairlane.log.v1.CheckpointRecord
+	(*EndRecord)(nil),          // 49: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 50: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 51: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 52: fairlane.log.v1.State
+	(*Job)(nil),                // 53: fairlane.log.v1.Job
+	(*Lane)(nil),               // 54: fairlane.log.v1.Lane
+	(*Result)(nil),             // 55: fairlane.log.v1.Result
+	(Reason)(0),                // 56: fairlane.log.v1.Reason
+	(Mode)(0),                  // 57: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 58: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 59: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 60: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 61: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 62: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 63: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 64: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 65: fairlane.log.v1.LimitNumbers
+	(CheckpointType)(0),        // 66: fairlane.log.v1.CheckpointType
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	49, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	50, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
 	7,  // 1: fairlane.log.v1.HeaderRecord.key_offsets:type_name -> fairlane.log.v1.KeyOffset
-	50, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	51, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	9,  // 3: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	51, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	52, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	52, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	53, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	10, // 6: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	11, // 7: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	11, // 8: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
 	13, // 9: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
 	14, // 10: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
 	16, // 11: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	53, // 12: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	54, // 13: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	23, // 14: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 15: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	55, // 16: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
-	56, // 17: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	1,  // 18: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	57, // 19: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	27, // 20: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	51, // 21: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	58, // 22: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	2,  // 23: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	3,  // 24: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	59, // 25: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	60, // 26: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	61, // 27: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	62, // 28: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	63, // 29: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	63, // 30: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	64, // 31: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	63, // 32: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	37, // 33: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	37, // 34: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	51, // 35: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
-	51, // 36: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
-	4,  // 37: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
-	51, // 38: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
-	51, // 39: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
-	5,  // 40: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
-	59, // 41: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	65, // 42: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	16, // 12: fairlane.log.v1.Charges.any:type_name -> fairlane.log.v1.Charges
+	54, // 13: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	55, // 14: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	21, // 15: fairlane.log.v1.TurnRecord.kept:type_name -> fairlane.log.v1.KeptTurn
+	24, // 16: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 17: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	56, // 18: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	57, // 19: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 20: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	58, // 21: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	28, // 22: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	52, // 23: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	59, // 24: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 25: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 26: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	60, // 27: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	61, // 28: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	62, // 29: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	63, // 30: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	64, // 31: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	64, // 32: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	65, // 33: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	64, // 34: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	38, // 35: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	38, // 36: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	52, // 37: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	52, // 38: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	4,  // 39: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
+	52, // 40: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	52, // 41: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	5,  // 42: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
+	60, // 43: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	66, // 44: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -5561,14 +5665,14 @@ func file_fairlane_log_v1_record_proto_init() {
 		return
 	}
 	file_fairlane_log_v1_batch_proto_init()
-	file_fairlane_log_v1_record_proto_msgTypes[17].OneofWrappers = []any{}
+	file_fairlane_log_v1_record_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
