@@ -17,9 +17,8 @@ func (m *machine) advanceClocks(b *logv1.Batch) {
 	m.started, m.leadership, m.monotonic = true, b.GetLeadership(), b.GetMonotonicMs()
 }
 
-// SkipTo leaves the last step to the next entry, which therefore runs the reviews of a new second.
 func (m *machine) SkipTo(monotonicMs int64) {
-	skipped := max(monotonicMs-mostLeaseStep-m.monotonic, 0)
+	skipped := max(monotonicMs-m.monotonic, 0)
 	m.lease, m.monotonic = m.lease+skipped, m.monotonic+skipped
 }
 

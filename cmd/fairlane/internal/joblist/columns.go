@@ -61,7 +61,7 @@ func (c column) units() map[string]float64 {
 // splitName separates a name such as "Run time (s)" into runtime and s.
 func (c column) splitName() (base, unit string) {
 	words := word.FindAllString(strings.ToLower(wordStart.ReplaceAllString(c.name, "$1 $2")), -1)
-	if last := len(words) - 1; last >= 0 && c.units()[words[last]] != 0 {
+	if last := len(words) - 1; last > 0 && c.units()[words[last]] != 0 {
 		words, unit = words[:last], words[last]
 	}
 	return strings.Join(words, ""), unit
@@ -179,12 +179,14 @@ func (c *columns) assign(names []string, fields ...string) error {
 // checkNumbers rejects plain numbers whose meaning is unknown.
 func (c *columns) checkNumbers(cells map[string]cell) error {
 	var names, flags []string
+	matters := false // 0 needs no unit
 	for _, col := range c.used {
 		n, plain := number(string(cells[col.name]))
 		switch {
 		case plain && col.field == "queue" && !c.closed["queue"]:
 			return fmt.Errorf("the column %.60q has a number, which may be a waiting time: ignore it with --field queue=, or pass %s if it names the queue", col.name, col.flag())
-		case n > 0 && col.unit == "" && col.units() != nil:
+		case plain && col.unit == "" && col.units() != nil:
+			matters = matters || n > 0
 			col.unit = "MiB"
 			if col.isTime() {
 				col.unit = "s"
@@ -192,7 +194,7 @@ func (c *columns) checkNumbers(cells map[string]cell) error {
 			names, flags = append(names, col.name), append(flags, col.flag())
 		}
 	}
-	if names == nil {
+	if !matters {
 		return nil
 	}
 	return fmt.Errorf("the numbers in %.60q have no unit: specify it, as in %s (%s)", names, strings.Join(flags, " "), validUnits)

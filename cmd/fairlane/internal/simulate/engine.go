@@ -57,9 +57,9 @@ type engine struct {
 	leaving []*worker
 	touched []*lane // by the batch that is applied
 	parked  []*lane // oldest first
-	look    bool    // a parked claim may find something
-	stalled int64   // ms without a run or a step, since stalls last looked at the jobs
-	refused int     // jobs that the changed settings refuse
+	wake    wakeups
+	stalled int64 // ms without a run or a step, since stalls last looked at the jobs
+	refused int   // jobs that the changed settings refuse
 
 	pool placement.Pool // the parked lanes
 	ages uint64         // claims parked so far
@@ -326,7 +326,7 @@ func (e *engine) applied(commands []*logv1.Command) ([]*logv1.Result, error) {
 				return nil, err
 			}
 		}
-		e.look = e.look || len(out.Ready) > 0 || len(out.Freed) > 0 || len(out.Reoffer) > 0 || out.Rescan
+		e.noteWakeups(&out)
 		more = out.More
 	}
 	e.park()
@@ -404,48 +404,6 @@ func (e *engine) ended(r *run) {
 	if r.how != byRelease {
 		e.done[e.numberThen(r.job)]++
 	}
-}
-
-// park a claim in each lane that was touched, has room and has none parked; the youngest at the end.
-func (e *engine) park() {
-	for _, l := range e.touched {
-		e.pool.Changed(l.ref().Session)
-		if !l.of.drains && !l.parked && l.taken < l.slots {
-			e.parkLane(l)
-			e.look = true
-		}
-	}
-	e.touched = e.touched[:0]
-	e.pool.Refresh(e.m)
-}
-
-// claims starts jobs on parked lanes until none finds a job.
-func (e *engine) claims() error {
-	for e.look {
-		e.look = false
-		for i := 0; i < len(e.parked) && e.waiting() > 0; {
-			l := e.parked[i]
-			if l.of.drains || l.taken >= l.slots {
-				e.unparkLane(l)
-				continue
-			}
-			l = e.taker(l)
-			if l == nil {
-				i++
-				continue
-			}
-			if e.unparkLane(l) < i {
-				i--
-			}
-			e.look = true
-			e.touched = append(e.touched, l) // it parks again even if the claim only expires a job
-			c := &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: l.of.session, Lane: l.at}}}
-			if err := e.apply([]*logv1.Command{c}); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 // reasonText of a refusal.

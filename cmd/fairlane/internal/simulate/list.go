@@ -18,9 +18,12 @@ const (
 	listStartMs = 1_000_000_000_000
 	// foreverMs is the lease of a listed job, so that it needs no heartbeats to stay alive.
 	foreverMs = 1 << 52
-	// beatsPerInstant is how many jobs and workers can send a heartbeat for each simulated instant.
-	// Larger clusters send them less often, so that the work stays linear in the number of jobs.
-	beatsPerInstant = 64
+	// At each simulated instant, minBeats jobs and workers can send a heartbeat, or beatBudget divided
+	// by the list's length. Large clusters thus send them less often, and the work stays linear.
+	minBeats, beatBudget = 4, 1_000_000
+	// reviewEvery is after how many jumps the machine runs its once-a-second reviews. They are
+	// expensive, and rarely change anything while the workers stay the same.
+	reviewEvery = 64
 )
 
 // RunList simulates a list of jobs on a new cluster that has the workers and settings of o.Changes,
@@ -64,6 +67,7 @@ type listRun struct {
 	*engine
 	jobs    []joblist.Job
 	arrived int
+	jumps   int
 	shares  bool // some queue has the mode share
 	unbeat  int  // instants since the last heartbeats
 }
@@ -116,8 +120,12 @@ func (r *listRun) advance(to int64) error {
 }
 
 func (r *listRun) jump(to int64) {
-	r.m.SkipTo(to)
 	r.now = to
+	r.jumps++
+	if r.jumps%reviewEvery == 0 || len(r.live) == 0 {
+		to -= longestStep
+	}
+	r.m.SkipTo(to)
 }
 
 // chargeShares sends the last heartbeats that are due by an instant, because they charge run time.
@@ -125,7 +133,7 @@ func (r *listRun) jump(to int64) {
 func (r *listRun) chargeShares(by int64) error {
 	at := by - by%beatEvery
 	r.unbeat++
-	if !r.shares || at <= r.now || r.unbeat*beatsPerInstant < len(r.live)+len(r.workers) {
+	if !r.shares || at <= r.now || r.unbeat*max(minBeats, beatBudget/len(r.jobs)) < len(r.live)+len(r.workers) {
 		return nil
 	}
 	r.jump(at)
@@ -166,5 +174,5 @@ func (r *listRun) stuck() error {
 		started[c.Job-1] = true
 	}
 	return &RefusedError{"the simulation", fmt.Sprintf("%d of the jobs can never start, such as the one on line %d; check for a paused queue, "+
-		"a queue's needs that no worker has, or memory that is reserved for another lane", len(r.jobs)-r.obs.claims, r.jobs[slices.Index(started, false)].Line)}
+		"or memory that is reserved for another lane", len(r.jobs)-r.obs.claims, r.jobs[slices.Index(started, false)].Line)}
 }

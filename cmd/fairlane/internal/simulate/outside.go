@@ -48,7 +48,6 @@ func (e *engine) prepare() error {
 		}
 	}
 	e.park()
-	e.look = true
 	return nil
 }
 
@@ -243,9 +242,7 @@ func (e *engine) add(recorded uint64, w *worker, lanes []*logv1.Lane) {
 // drain a worker, or take it back.
 func (e *engine) drain(w *worker, undo bool) error {
 	w.drains = !undo
-	if undo {
-		e.touched = append(e.touched, w.lanes...)
-	}
+	e.touched = append(e.touched, w.lanes...)
 	return e.apply([]*logv1.Command{{Op: &logv1.Command_Drain{Drain: &logv1.Drain{Session: w.session, Undo: undo}}}})
 }
 

@@ -19,13 +19,12 @@ func (e *engine) parkLane(l *lane) {
 	e.pool.Set(l.ref(), l.age)
 }
 
-// unparkLane removes the parked claim of a lane, and returns the position that it had.
-func (e *engine) unparkLane(l *lane) int {
+// unparkLane removes the parked claim of a lane.
+func (e *engine) unparkLane(l *lane) {
 	at, _ := slices.BinarySearchFunc(e.parked, l.age, func(other *lane, age uint64) int { return cmp.Compare(other.age, age) })
 	l.parked = false
 	e.parked = slices.Delete(e.parked, at, at+1)
 	e.pool.Remove(l.ref())
-	return at
 }
 
 // taker returns the lane that the leader would choose for the job that a parked lane finds, or nil
