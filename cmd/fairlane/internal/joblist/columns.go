@@ -33,6 +33,7 @@ var usualNames = map[string]*regexp.Regexp{
 }
 
 var (
+	thousands = regexp.MustCompile(`^[1-9]\d{0,2}\.\d{3}$`)
 	wordStart = regexp.MustCompile(`(\p{Ll}{2})(\p{Lu})`)
 	word      = regexp.MustCompile(`[\pL\d]+`)
 )
@@ -198,6 +199,16 @@ func (c *columns) checkNumbers(cells map[string]cell) error {
 		return nil
 	}
 	return fmt.Errorf("the numbers in %.60q have no unit: specify it, as in %s (%s)", names, strings.Join(flags, " "), validUnits)
+}
+
+// checkPoints rejects a number such as 3.600. Spreadsheets that write semicolons can mean 3600.
+func (c *columns) checkPoints(cells map[string]cell) error {
+	for _, col := range c.used {
+		if text := string(cells[col.name]); thousands.MatchString(text) {
+			return fmt.Errorf("the point in %s could separate thousands: remove such points, or pass --delimiter ';' if they are decimal points", text)
+		}
+	}
+	return nil
 }
 
 // checkFound rejects a --field whose column was in no row.

@@ -71,6 +71,11 @@ func Read(ctx context.Context, in io.Reader, o Options) (*List, error) {
 		if err := columns.match(cells); err != nil {
 			return err
 		}
+		if row.Delimiter == ';' && o.Rows.Delimiter == 0 {
+			if err := columns.checkPoints(cells); err != nil {
+				return err
+			}
+		}
 		job, err := columns.job(cells)
 		if job.Line = row.Line; err == nil {
 			err = o.Check(&job)
@@ -132,7 +137,7 @@ func (c *cell) UnmarshalJSON(raw []byte) (err error) {
 
 func cellsOf(payload []byte) (cells map[string]cell, err error) {
 	if json.Unmarshal(payload, &cells) != nil {
-		return nil, fmt.Errorf(`expected an object such as {"arrival_s": 0, "run_s": 60}, but found %.40q`, payload)
+		return nil, fmt.Errorf(`expected an object such as {"arrival_s": 0, "run_s": 60}, but found %.40q; for an array of jobs, pass --format json`, payload)
 	}
 	return cells, nil
 }

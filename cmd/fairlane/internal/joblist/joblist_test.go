@@ -36,6 +36,7 @@ func TestSpellingsOfOneList(t *testing.T) {
 func TestFaults(t *testing.T) {
 	for _, c := range [][3]string{
 		{"at_s,run_s\n", "", "no jobs"},
+		{"at_s;run_s\n0;3.600", "", "could separate thousands"},
 		{"when,run_s\n1,1", "", "--field arrival=COLUMN"},
 		{"at_s,start_s\n1,1", "", "--field run=COLUMN"},
 		{"at,duration\n0,1", "", "--field 'arrival=at:s' --field 'run=duration:s'"},

@@ -160,7 +160,7 @@ func (r *jsonReader) readValue() error {
 	}
 	fields, err := jsonFields(r.payload.Bytes(), r.options.Fields)
 	if err == nil {
-		err = r.each(Row{line, r.payload.Bytes(), fields})
+		err = r.each(Row{Line: line, Payload: r.payload.Bytes(), Fields: fields})
 	}
 	if err != nil {
 		return errorAt(line, "%w", err)

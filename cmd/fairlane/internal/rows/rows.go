@@ -50,9 +50,10 @@ func ParseDelimiter(text string) (rune, error) {
 
 // Row is one row or element. Its slices are valid only during the call that receives it.
 type Row struct {
-	Line    int // where it starts, from 1
-	Payload []byte
-	Fields  []string
+	Line      int // where it starts, from 1
+	Payload   []byte
+	Fields    []string
+	Delimiter rune // of a table; 0 for JSON
 }
 
 // Read calls each for every row, in order, and adds the line to an error that it returns. A later

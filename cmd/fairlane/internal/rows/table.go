@@ -76,7 +76,7 @@ func readTable(in *bufio.Reader, o Options, each func(Row) error) error {
 }
 
 func (t *table) readRows(each func(Row) error) error {
-	row := Row{Line: t.headerLine, Fields: make([]string, len(t.fields))}
+	row := Row{Line: t.headerLine, Fields: make([]string, len(t.fields)), Delimiter: t.csv.Comma}
 	for count, endsWithTotals := 0, false; ; count++ {
 		cells, line, err := t.next(row.Line)
 		if errors.Is(err, io.EOF) && endsWithTotals {

@@ -34,6 +34,9 @@ func RunList(ctx context.Context, list *joblist.List, o Options) (*ListReport, e
 		return nil, err
 	}
 	report := &ListReport{Input: list, Baseline: baselineText, Warnings: o.Changes.unknownNames(h, nil)}
+	if len(h.users) == 1 && h.users[""] {
+		report.Warnings = append(report.Warnings, "no job has a user, so the modes do not differ; name the column with --field user=COLUMN")
+	}
 	groups := groupJobs(list.Jobs)
 	report.UseOf, report.MeanUseMs = groups.resource, groups.meanUseMs
 	names := []string{"simulation", "baseline"}

@@ -125,6 +125,9 @@ func TestRandomHistories(t *testing.T) {
 				t.Fatalf("seed %d, %s: %v", seed, name, err)
 			}
 			checkEngine(t, e, seed, name)
+			if seed%4 != 1 { // a report takes three more simulations
+				continue
+			}
 			first := Report{Replay: replayOf(summary), Recorded: seen.side(seen.left, 0)}
 			if err := first.compare(t.Context(), e, o); err != nil {
 				t.Fatalf("seed %d, %s: %v", seed, name, err)
