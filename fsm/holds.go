@@ -139,7 +139,12 @@ func (m *machine) passedIn(s *session, live *sessionLive, lane, claiming uint32,
 		}
 		use = use.with(s, claiming, &taken, 1)
 	}
-	first, found := m.board.Next(m.offerWith(s, live, &idleWorker, lane))
+	idle := m.offerWith(s, live, &idleWorker, lane)
+	first, found := m.board.Next(idle)
+	if b, _ := m.passed.Get(uint64(first.Job.ID)); first.Passed != 0 && m.isHeld(b) {
+		idle.IgnoresKept = true // a kept turn stays first until its job starts, and would prevent every other hold
+		first, found = m.board.Next(idle)
+	}
 	uses := first.Job.Uses()
 	if !found || first.Job.ID == pick.ID || s.fits(use, lane, &uses) {
 		return scheduler.Job{}, false

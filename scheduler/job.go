@@ -101,6 +101,7 @@ type Offer struct {
 	Only      *Narrowing // nil: any job; read only by Next
 
 	CannotResume bool // the worker gets no job whose Shape has Resumes
+	IgnoresKept  bool // Next goes as if no job had kept a turn
 }
 
 // TakesJob reports whether a job may go to the offer. Exclusions and the filter are by job and

@@ -153,7 +153,7 @@ func (s *search) couldStart(id JobID) *group {
 // turn of the user who is next. Otherwise it returns next. q is nil for the line "*".
 func (s *search) inTurn(q *queue, next *standing) *standing {
 	b := s.board
-	if len(b.kept) == 0 || s.offer.OnlyUser || s.offer.Only != nil && s.offer.Only.Limit != "" {
+	if len(b.kept) == 0 || s.offer.IgnoresKept || s.offer.OnlyUser || s.offer.Only != nil && s.offer.Only.Limit != "" {
 		return next
 	}
 	line, mode, last := Any, b.roll.mode, b.group(next.group).star
