@@ -38,7 +38,10 @@ func TestExamplesRun(t *testing.T) {
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	lines := examplesOf(newRoot(newApp(nil, io.Discard, io.Discard, nil)))
-	files := map[string]string{"parameters.json": `{"month":11}`}
+	files := map[string]string{
+		"parameters.json": `{"month":11}`, "calls.jsonl": `{"arrival_s":0,"run_s":2,"cost":900}`,
+		"jobs.csv": "arrival_s,user,run_s,gpus\n0,ana,3600,8\n", "export.csv": "submit_time,wall,cores\n2026-12-24 18:00:00,60,4\n",
+	}
 	for _, path := range pages {
 		page, err := os.ReadFile(path)
 		if err != nil {
