@@ -29,18 +29,22 @@ func UserMaxBytes(bytes int64) UserOption {
 func ClearUser() UserOption { return func(req *fairlanev1.SetUserRequest) { req.Clear = true } }
 
 // SetUser changes the given settings of a user and returns all of them. An empty name is the default
-// user. It requires the operator role.
+// user. It requires the operator role. A weight that has no effect is saved, and logs a warning.
 func (c *Client) SetUser(ctx context.Context, name string, options ...UserOption) (*fairlanev1.UserSettings, error) {
 	req := &fairlanev1.SetUserRequest{Name: name, Settings: &fairlanev1.UserSettings{}}
 	for _, option := range options {
 		option(req)
 	}
 	res, err := administer(ctx, &call{client: c}, (*node).SetUser, req)
+	for _, warning := range res.GetWarnings() {
+		c.logger.Warn("user settings saved with a warning", "user", name, "warning", warning)
+	}
 	return res.GetUser().GetSettings(), err
 }
 
 // Shares compares the recent slot time of up to 1,000 users of a queue, or of "*", with what their
-// weights entitle them to. It is empty unless the mode is [Share].
+// weights entitle them to. It is empty unless the mode is [Share]. A queue that follows the
+// cluster's mode has the shares of "*" while only lanes that serve "*" have slot time.
 func (c *Client) Shares(ctx context.Context, queue string) ([]*fairlanev1.UserShare, error) {
 	req := &fairlanev1.ListSharesRequest{Line: queue, Limit: maxListed}
 	res, err := administer(ctx, &call{client: c, harmless: true}, (*node).ListShares, req)

@@ -277,6 +277,17 @@ func (m *Machine) SharesLater(line string, n int) func() (list []UserShare, user
 	return m.impl.(*machine).SharesLater(line, n)
 }
 
+// SharesAreSplit reports whether a queue's slot time counts in two lines: in its own for lanes that
+// name it, and in "*" for the others.
+//
+//go:noinline
+func (m *Machine) SharesAreSplit(queue string) bool { return m.impl.(*machine).SharesAreSplit(queue) }
+
+// WeightUse tells whether a user's weight has an effect. It looks at every queue and limit.
+//
+//go:noinline
+func (m *Machine) WeightUse(user string) WeightUse { return m.impl.(*machine).WeightUse(user) }
+
 // Named limits.
 
 // LimitStatuses lists all limits by name. Balances are as of nowMs, or of the machine's clock if

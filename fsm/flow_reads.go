@@ -56,14 +56,16 @@ type LimitUser struct {
 	Pending, Running int64
 }
 
-// UserShare is a user with pending or running jobs in a line with the mode share.
+// UserShare is a user with recent slot time, or with pending or running jobs, in a line with the
+// mode share.
 type UserShare struct {
 	User   string
 	Weight int32
 	// AllWeights and AllRunMs are the sums over all such users.
 	AllWeights, AllRunMs int64
-	RunMs                int64
-	Pending, Running     int64
+	// RunMs is the slot time of about the last ShareWindowMs.
+	RunMs            int64
+	Pending, Running int64
 }
 
 // maxStateLooks is how many users or keys of a limit one read looks at.
@@ -221,9 +223,18 @@ func (m *machine) loadsOfLine(line string) (loads []userLoad) {
 	return loads
 }
 
-// rankShares reads only facts.
+// followsAny reports whether lanes that serve "*" order and charge a queue's jobs only in that line.
+func (m *machine) followsAny(queue string) bool {
+	return m.rules < formatFull || m.queueRecord(queue).GetSettings().GetMode() == logv1.Mode_MODE_UNSPECIFIED
+}
+
+func (m *machine) SharesAreSplit(queue string) bool {
+	return m.followsAny(queue) && m.modeOf(queue) == logv1.Mode_MODE_SHARE && m.modeOf(scheduler.Any) == logv1.Mode_MODE_SHARE
+}
+
+// rankShares reads only facts. Accounts are sorted by user, so it scans those of all lines.
 func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserShare, users int64) {
-	if len(loads) == 0 {
+	if m.modeOf(line) != logv1.Mode_MODE_SHARE {
 		return nil, 0
 	}
 	byUser := make(map[string]UserShare, len(loads))
@@ -239,10 +250,20 @@ func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserS
 		}
 		return true
 	})
+	m.accounts.Scan(func(a account) bool {
+		if a.line != (scheduler.Line{Name: line}) {
+			return true
+		}
+		if slotMs := a.recentMs(m.lease) + uncharged[a.user]; slotMs > 0 {
+			s := byUser[a.user]
+			s.RunMs = slotMs
+			byUser[a.user] = s
+		}
+		return true
+	})
 	var weights, runMs int64
 	for user, s := range byUser { // sorted, so the order does not show
-		a, _ := m.accountOf(scheduler.Line{Name: line}, user)
-		s.User, s.Weight, s.RunMs = user, int32(m.weightOf(user)), a.recentMs(m.lease)+uncharged[user]
+		s.User, s.Weight = user, int32(m.weightOf(user))
 		weights, runMs = weights+int64(s.Weight), runMs+s.RunMs
 		list = keepFirst(list, s, n, func(a, b UserShare) int {
 			return cmp.Or(cmp.Compare(b.RunMs, a.RunMs), strings.Compare(a.User, b.User))
@@ -252,4 +273,41 @@ func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserS
 		list[i].AllWeights, list[i].AllRunMs = weights, runMs
 	}
 	return list, int64(len(byUser))
+}
+
+// WeightUse tells whether a user's weight has an effect.
+type WeightUse struct {
+	// Applies is true if one of the user's pending or running jobs is in the mode share or competes
+	// for a limit per cluster. For a user without such jobs, it is true if a future job could.
+	Applies    bool
+	SingleUser bool
+	// Queue is the first queue, by name, with pending or running jobs of the user, or empty.
+	Queue string
+}
+
+func (m *machine) WeightUse(user string) WeightUse {
+	var anyLimit, ownLimit bool
+	for _, def := range m.limitDefs.Values() {
+		if def.GetSettings().GetPer() == logv1.LimitPer_LIMIT_PER_CLUSTER {
+			_, uses := m.limitLive[def.GetName()].users[user]
+			anyLimit, ownLimit = true, ownLimit || uses
+		}
+	}
+	weighs := func(line string, limited bool) bool {
+		mode := m.modeOf(line)
+		return mode == logv1.Mode_MODE_SHARE || limited && mode != logv1.Mode_MODE_FIFO
+	}
+	use := WeightUse{SingleUser: !m.settings.GetMultiUser()}
+	could := weighs(scheduler.Any, anyLimit)
+	for _, queue := range m.queues.Keys() {
+		could = could || weighs(queue, anyLimit)
+		if m.queueLive[queue].users[user] != nil {
+			use.Queue = cmp.Or(use.Queue, queue)
+			use.Applies = use.Applies || weighs(queue, ownLimit) || m.followsAny(queue) && weighs(scheduler.Any, ownLimit)
+		}
+	}
+	if use.Queue == "" {
+		use.Applies = could
+	}
+	return use
 }

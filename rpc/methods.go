@@ -106,7 +106,7 @@ var api = []struct {
 	{access.Operators, everybody, small, logged(checkLimit, deleteLimitCommand, aboutLimit, deleteLimitResponse, (*peer).DeleteLimit)},
 
 	// Users and usage.
-	{access.Operators, everybody, small, logged(checkSetUser, setUserCommand, nil, setUserResponse, (*peer).SetUser)},
+	{access.Operators, everybody, small, withWeightWarnings(logged(checkSetUser, setUserCommand, nil, setUserResponse, (*peer).SetUser))},
 	{access.Operators, everybody, small, fresh(checkListUsers, (*server).listUsers, (*peer).ListUsers)},
 	{access.Readers, everybody, small, ownState(checkListShares, (*server).listShares, (*peer).ListShares)},
 	{access.Operators, everybody, small, ownState(checkGetUsage, (*server).getUsage, (*peer).GetUsage)},

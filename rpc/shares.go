@@ -32,18 +32,32 @@ func (s *server) listShares(ctx context.Context, r *v1.ListSharesRequest) (*v1.L
 		}
 	}
 	out := &v1.ListSharesResponse{WindowMs: fsm.ShareWindowMs}
+	limit := cmp.Or(int(r.GetLimit()), usualPage)
 	var rank func() ([]fsm.UserShare, int64)
+	var split bool
 	s.node.Alone(func(m *fsm.Machine) {
 		if !known {
 			_, known = m.QueueStatus(line)
+			split = m.SharesAreSplit(line)
 		}
-		rank = m.SharesLater(line, cmp.Or(int(r.GetLimit()), usualPage))
+		rank = m.SharesLater(line, limit)
 		out.Index = m.AppliedIndex()
 	})
 	if !known {
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", line)
 	}
 	shares, users := rank()
+	if split {
+		s.node.Alone(func(m *fsm.Machine) { rank = m.SharesLater(everyQueue, limit) })
+		switch common, commonUsers := rank(); {
+		case !hasSlotTime(common):
+		case hasSlotTime(shares):
+			out.Note = "These shares count only lanes that name this queue. Lanes that serve * divide their time across queues; see: fairlane queue users '*'"
+		default: // the queue's own line would show 0% for users whose jobs are running
+			line, shares, users = everyQueue, common, commonUsers
+			out.Note = "These are the shares of lanes that serve *. They cover all queues, not only this one."
+		}
+	}
 	out.Users = users
 	for _, u := range shares {
 		out.Shares = append(out.Shares, &v1.UserShare{
@@ -53,3 +67,5 @@ func (s *server) listShares(ctx context.Context, r *v1.ListSharesRequest) (*v1.L
 	}
 	return out, nil
 }
+
+func hasSlotTime(shares []fsm.UserShare) bool { return len(shares) > 0 && shares[0].AllRunMs > 0 }

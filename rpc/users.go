@@ -38,6 +38,32 @@ func setUserResponse(r *v1.SetUserRequest, result *logv1.Result) (*v1.SetUserRes
 	return &v1.SetUserResponse{User: user, Position: convert.PositionOf(result)}, nil
 }
 
+// withWeightWarnings adds the warnings of SetUser, which depend on the current state.
+func withWeightWarnings(c *call[v1.SetUserRequest, v1.SetUserResponse]) *call[v1.SetUserRequest, v1.SetUserResponse] {
+	set := c.run
+	c.run = func(s *server, ctx context.Context, r *v1.SetUserRequest) (*v1.SetUserResponse, error) {
+		out, err := set(s, ctx, r)
+		if err == nil && r.GetSettings().GetWeight() > 1 { // 1 only restores the default
+			s.node.View(func(m *fsm.Machine) { out.Warnings = weightWarnings(m.WeightUse(r.GetName())) })
+		}
+		return out, err
+	}
+	return c
+}
+
+// weightWarnings reports a weight that has no effect.
+func weightWarnings(use fsm.WeightUse) []string {
+	switch {
+	case use.Applies:
+		return nil
+	case use.SingleUser:
+		return []string{"the weight has no effect, because every queue of a single-user cluster is fifo: run fairlane cluster settings set multi_user=true default_mode=share"}
+	case use.Queue == "":
+		return []string{"the weight has no effect until a queue has the mode share: run fairlane queue set QUEUE --mode share"}
+	}
+	return []string{"the weight has no effect within the queues of the user's pending and running jobs, because none has the mode share: run fairlane queue set " + use.Queue + " --mode share"}
+}
+
 func checkListUsers(r *v1.ListUsersRequest) error {
 	var f fields
 	f.text("after_name", r.GetAfterName(), fsm.MaxTextBytes)

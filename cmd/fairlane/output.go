@@ -133,7 +133,7 @@ func printJoined(out io.Writer, m proto.Message, field string, list proto.Messag
 			return err
 		}
 		for name, value := range fields {
-			if part == m || name == field {
+			if part == m || name == field || name == "note" { // a note qualifies the list
 				whole[name] = value
 			}
 		}

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -18,8 +17,11 @@ func newQueueUsersCmd(a *app) *cobra.Command {
 		Long: `List a queue's users with their pending and running jobs. If the queue's mode is share, a second
 table compares each user's recent share of slot time with what their weight entitles them to.
 
-The shares count only the lanes that name the queue. Lanes that take jobs from * follow the cluster's
-default_mode; to see their shares, give '*' as the queue.`,
+Slot time is run time multiplied by the slots that a job displaces. Users whose jobs have finished
+stay in that table while they have recent slot time.
+
+If the cluster's default_mode is share, lanes that serve * divide their time across all queues.
+To see those shares, give '*' as the queue.`,
 		Example: `  fairlane queue users default
   fairlane queue users '*'`,
 	}
@@ -33,7 +35,7 @@ default_mode; to see their shares, give '*' as the queue.`,
 		if args[0] == "*" {
 			return show(cmd, a, usersOf, fairlanev1connect.UserServiceClient.ListShares, sharesRequest, func(w io.Writer, res *fairlanev1.ListSharesResponse) {
 				if shareTable(w, res); res.GetUsers() == 0 {
-					a.note("* has shares only while jobs are pending or running and the cluster's default_mode is share")
+					a.note("* has shares only if the cluster's default_mode is share, and jobs are pending or ran recently")
 				}
 			})
 		}
@@ -70,8 +72,8 @@ func (a *app) printQueueUsers(all *fairlanev1.ListQueueUsersResponse, shares *fa
 		}
 		row(w)
 		shareTable(w, shares)
-		if !slices.ContainsFunc(shares.GetShares(), func(s *fairlanev1.UserShare) bool { return s.GetRunMs() > 0 }) {
-			row(w, "No slot time was counted. It counts only in lanes that name this queue; for *, run: fairlane queue users '*'")
+		if shares.GetNote() != "" {
+			row(w, shares.GetNote())
 		}
 	})
 }

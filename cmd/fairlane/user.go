@@ -26,7 +26,7 @@ max_bytes_per_user. A job that would exceed a quota is rejected with QUOTA_EXCEE
 does not affect the jobs that the user already has.
 
 A user with twice the weight gets twice the slot time in queues with the mode share, and twice as much
-of a cluster-wide limit for which several users wait.
+of a cluster-wide limit for which several users wait. If neither applies, the weight is saved with a warning.
 
 The user does not have to exist yet. The name of the default user is "".`,
 		Example: `  fairlane user set ana --max-jobs 50000 --max-bytes 256MiB
@@ -58,6 +58,9 @@ The user does not have to exist yet. The name of the default user is "".`,
 		}
 		return show(cmd, a, usersOf, fairlanev1connect.UserServiceClient.SetUser, &fairlanev1.SetUserRequest{Name: args[0], Settings: settings, Clear: *reset},
 			func(w io.Writer, res *fairlanev1.SetUserResponse) {
+				for _, warning := range res.GetWarnings() {
+					a.note("warning: %s", warning)
+				}
 				maxJobs, maxBytes := quotaTexts(res.GetUser().GetSettings())
 				row(w, "user", userText(res.GetUser().GetName()))
 				row(w, "max_jobs", maxJobs)

@@ -60,7 +60,7 @@ func ownTarget[M interface{ GetTarget() *v1.LimitTarget }](s *sight, m M) (hidde
 }
 
 func listSharesResponse(s *sight, r *v1.ListSharesResponse) *v1.ListSharesResponse {
-	return &v1.ListSharesResponse{Shares: each(s, r.GetShares(), userShare), Users: r.GetUsers(), WindowMs: r.GetWindowMs(), Index: r.GetIndex()}
+	return &v1.ListSharesResponse{Shares: each(s, r.GetShares(), userShare), Users: r.GetUsers(), WindowMs: r.GetWindowMs(), Index: r.GetIndex(), Note: r.GetNote()}
 }
 
 // userShare omits the names of other users. As with queueUser, the handler marks those who are

@@ -522,7 +522,7 @@ func Decision(d *logv1.DecisionRecord) *v1.Decision {
 // decisionText says why this job: where in the lane's chain, whose turn, which of the user's jobs, how long it waited and among how many.
 func decisionText(d *logv1.DecisionRecord) string {
 	place, turn := "first in line", bypassText(d)
-	share := fmt.Sprintf("was %s of weighted run time ahead of the line", spanText(d.GetAccountMs()))
+	share := fmt.Sprintf("was %s of weighted slot time ahead of the line", spanText(d.GetAccountMs()))
 	switch {
 	case turn != "":
 		place = "in line"

@@ -1081,6 +1081,7 @@ export interface ListSharesResponse {
   users?: string;
   windowMs?: string;
   index?: string;
+  note?: string;
 }
 
 export interface ListTicksResponse {
@@ -1559,6 +1560,7 @@ export interface SetSettingsResponse {
 export interface SetUserResponse {
   user?: User;
   position?: Position;
+  warnings?: string[];
 }
 
 export interface Settings {

@@ -71,9 +71,7 @@ export function Shares({ line }: { line: string }) {
       <p class="pad small sub">
         {more > 0 && `Not shown: ${some(more, "user")} with less slot time. `}
         Users who always have pending jobs get slot time in proportion to their weights. Time that one user
-        leaves unused goes to the others.
-        {line !== "*" &&
-          " Only lanes that name this queue count here; lanes that serve it through * have their own shares."}
+        leaves unused goes to the others. {data?.note}
       </p>
     </Panel>
   );

@@ -112,7 +112,10 @@ export class Queues {
     }
   }
 
-  /** Returns the shares of up to 1,000 users of a queue, or of "*". It is empty unless the mode is "share". */
+  /**
+   * Returns the shares of up to 1,000 users of a queue, or of "*". It is empty unless the mode is "share". A
+   * queue that follows the cluster's mode has the shares of "*" while only lanes that serve "*" have slot time.
+   */
   async shares(name: string, o: Cancel = {}): Promise<UserShare[]> {
     const request = { line: name, limit: 1000 };
     const { shares = [] } = await this.client.administer("UserService/ListShares", request, o, {

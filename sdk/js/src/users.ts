@@ -29,7 +29,9 @@ export class Users {
     checkNames(settings, ["weight", "maxJobs", "maxBytes"]);
     checkNames(o, ["clear", "signal"]);
     const request = { name, settings: mapValues(defined(settings), integer), clear: flag(o.clear, "clear") };
-    const { user } = await this.client.administer("UserService/SetUser", request, o);
+    const { user, warnings = [] } = await this.client.administer("UserService/SetUser", request, o);
+    for (const warning of warnings as string[])
+      this.client.log("warn", `fairlane: ${warning}`, { user: name });
     return mapValues((user as { settings?: Json } | undefined)?.settings ?? {}, Number);
   }
 }

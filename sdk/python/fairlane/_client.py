@@ -440,7 +440,10 @@ class Client:
         return run(self._operations.limits.set_user(name, clear, settings))
 
     def shares(self, queue: str) -> list[UserShare]:
-        """Return the actual and entitled shares of up to 1,000 users of a queue, or of "*". Empty unless its mode is share."""
+        """Return the actual and entitled shares of up to 1,000 users of a queue, or of "*". Empty unless its mode is share.
+
+        A queue that follows the cluster's mode has the shares of "*" while only lanes that serve "*" have slot time.
+        """
         return run(self._operations.limits.shares(queue))
 
     # ---- schedules and coordinators

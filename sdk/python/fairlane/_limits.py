@@ -10,7 +10,7 @@ from typing import Any, Literal, TypedDict
 
 from ._errors import FairlaneError, InvalidArgument
 from ._messages import _json, read
-from ._network._core import Call, Core, Message
+from ._network._core import Call, Core, Message, logger
 from ._network._http import clock
 from ._options import decode, encode, encode_value, moment
 from ._options_gen import Duration, Option
@@ -215,6 +215,8 @@ class LimitCalls:
     async def set_user(self, name: str, clear: bool, settings: Mapping[str, Any]) -> UserSettings:
         """Change a user's settings."""
         answer = await self._send("UserService/SetUser", {"name": name, "clear": clear, "settings": encode(_USER, settings)}, Call())
+        for warning in answer.get("warnings", []):
+            logger.warning("user %r: %s", name, warning)
         return decode(_USER, answer.get("user", {}).get("settings", {}))
 
     async def shares(self, queue: str) -> list[UserShare]:

@@ -1008,7 +1008,7 @@ func (x *Totals) GetOwn() *QueueCounts {
 
 type Settings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// default_mode applies to queues without their own mode, and to the "*" line across all queues.
+	// default_mode applies to queues without their own mode, and between queues in the "*" line.
 	DefaultMode *QueueMode `protobuf:"varint,1,opt,name=default_mode,json=defaultMode,proto3,enum=fairlane.v1.QueueMode,oneof" json:"default_mode,omitempty"`
 	// multi_user set to false makes every queue use fifo order.
 	MultiUser *bool `protobuf:"varint,2,opt,name=multi_user,json=multiUser,proto3,oneof" json:"multi_user,omitempty"`
@@ -3561,7 +3561,7 @@ type Decision struct {
 	Text string `protobuf:"bytes,21,opt,name=text,proto3" json:"text,omitempty"`
 	// redacted is true if the decision concerns another user's job.
 	Redacted bool `protobuf:"varint,22,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	// account_ms is, in the mode share, how far the user's weighted run time was ahead of the line.
+	// account_ms is, in the mode share, how far the user's weighted slot time was ahead of the line.
 	AccountMs int64 `protobuf:"varint,23,opt,name=account_ms,json=accountMs,proto3" json:"account_ms,omitempty"`
 	// bypass is "hold", "limit", "affinity", "overdue" or "kept_turn" if the job went ahead of its turn for that
 	// reason. bypassed_job is the job whose turn it was, if that is known.

@@ -219,9 +219,11 @@ func (x *SetUserRequest) GetClear() bool {
 }
 
 type SetUserResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	User          *User                  `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Position      *Position              `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	User     *User                  `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Position *Position              `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// warnings report likely mistakes, such as a weight that has no effect.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +268,13 @@ func (x *SetUserResponse) GetUser() *User {
 func (x *SetUserResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *SetUserResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -441,14 +450,18 @@ func (x *ListSharesRequest) GetLimit() int32 {
 
 type ListSharesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// shares lists the users with pending or running jobs in the line, largest actual share first. It
-	// is empty unless the line's mode is share.
+	// shares lists the users with recent slot time or with pending or running jobs in the line,
+	// largest actual share first. It is empty unless the line's mode is share. A queue that follows
+	// the cluster's mode has the shares of "*" while only that line has slot time.
 	Shares []*UserShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
 	// users counts all such users.
 	Users int64 `protobuf:"varint,2,opt,name=users,proto3" json:"users,omitempty"`
-	// window_ms is the period that actual covers.
-	WindowMs      int64  `protobuf:"varint,3,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
-	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	// window_ms is the period that actual covers. It does not advance while the cluster is idle and
+	// has no sessions.
+	WindowMs int64  `protobuf:"varint,3,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
+	Index    uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	// note tells people what the shares cover, if that may be more or less than the requested queue.
+	Note          string `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -511,6 +524,13 @@ func (x *ListSharesResponse) GetIndex() uint64 {
 	return 0
 }
 
+func (x *ListSharesResponse) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
 type UserShare struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -518,6 +538,7 @@ type UserShare struct {
 	// entitled is the user's weight as a fraction of the weights of all users in the line.
 	Entitled float64 `protobuf:"fixed64,3,opt,name=entitled,proto3" json:"entitled,omitempty"`
 	// actual is the user's fraction of the recent slot time of those users, and run_ms is that time.
+	// A job's slot time is its run time multiplied by the slots that it displaces.
 	Actual  float64 `protobuf:"fixed64,4,opt,name=actual,proto3" json:"actual,omitempty"`
 	RunMs   int64   `protobuf:"varint,5,opt,name=run_ms,json=runMs,proto3" json:"run_ms,omitempty"`
 	Pending int64   `protobuf:"varint,6,opt,name=pending,proto3" json:"pending,omitempty"`
@@ -874,10 +895,11 @@ const file_fairlane_v1_usage_proto_rawDesc = "" +
 	"\x0eSetUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\bsettings\x18\x02 \x01(\v2\x19.fairlane.v1.UserSettingsR\bsettings\x12\x14\n" +
-	"\x05clear\x18\x03 \x01(\bR\x05clear\"k\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x87\x01\n" +
 	"\x0fSetUserResponse\x12%\n" +
 	"\x04user\x18\x01 \x01(\v2\x11.fairlane.v1.UserR\x04user\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"G\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"G\n" +
 	"\x10ListUsersRequest\x12\x1d\n" +
 	"\n" +
 	"after_name\x18\x01 \x01(\tR\tafterName\x12\x14\n" +
@@ -888,12 +910,13 @@ const file_fairlane_v1_usage_proto_rawDesc = "" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\"=\n" +
 	"\x11ListSharesRequest\x12\x12\n" +
 	"\x04line\x18\x01 \x01(\tR\x04line\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x05R\x05limit\"\x8d\x01\n" +
+	"\x05limit\x18\x02 \x01(\x05R\x05limit\"\xa1\x01\n" +
 	"\x12ListSharesResponse\x12.\n" +
 	"\x06shares\x18\x01 \x03(\v2\x16.fairlane.v1.UserShareR\x06shares\x12\x14\n" +
 	"\x05users\x18\x02 \x01(\x03R\x05users\x12\x1b\n" +
 	"\twindow_ms\x18\x03 \x01(\x03R\bwindowMs\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04note\x18\x05 \x01(\tR\x04note\"\xd2\x01\n" +
 	"\tUserShare\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\x05R\x06weight\x12\x1a\n" +
