@@ -353,7 +353,7 @@ func (l *leadership) rouseAjar(m *fsm.Machine) {
 // look for takers of what is left over, and at the next lanes of a rescan.
 func (l *leadership) look(m *fsm.Machine) {
 	l.sweepExpected()
-	l.waiters.Refresh(m)
+	l.waiters.Tidy(m)
 	l.rouseAjar(m)
 	orphans := l.orphans
 	l.orphans = nil

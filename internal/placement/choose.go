@@ -23,14 +23,14 @@ func (p *Pool) Choose(m Machine, job *fsm.Ready, scopes []*scheduler.Scope, acce
 	if p.size == 0 {
 		return Choice{}
 	}
-	s := search{job: job, accepts: accepts}
+	s := search{job: job, order: spread, accepts: accepts}
 	s.shape.MemoryBytes = job.MemoryBytes
 	s.shape.Needs, _ = scheduler.ParseAmounts(job.Needs) // a job with invalid needs is refused later
 	if m.IsAutoscaled(job.Queue) {
 		s.order = consolidate
 	}
 	p.maintain(s.order)
-	p.Refresh(m)
+	p.refresh(m)
 	if job.Affinity != "" {
 		s.among([]*group{p.groups[groupKey{name: job.Affinity, warm: true}]})
 	}
@@ -69,7 +69,7 @@ func (p *Pool) serving(list []*group, job *fsm.Ready, scopes []*scheduler.Scope)
 	for _, scope := range scopes {
 		for _, name := range [...]string{job.Queue, scheduler.Any} {
 			list = append(list, p.groups[groupKey{scope: scope.ID(), name: name}])
-			if job.User != "" {
+			if p.anyUser && job.User != "" {
 				list = append(list, p.groups[groupKey{scope: scope.ID(), name: name, user: job.User}])
 			}
 		}
@@ -96,7 +96,7 @@ func (s *search) among(groups []*group) {
 		for _, g := range groups {
 			if g != nil {
 				s.unbudgeted, s.warm = unbudgeted, g.key.warm
-				s.walk(g.roots[s.order])
+				s.walk(g.trees[s.order].root)
 			}
 		}
 		if s.best != nil || s.shape.MemoryBytes == 0 {

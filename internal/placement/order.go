@@ -1,7 +1,5 @@
 package placement
 
-import "cmp"
-
 // order ranks lanes. It does not depend on the job, so that lanes can be kept sorted.
 type order uint8
 
@@ -32,8 +30,8 @@ func (o order) before(a, b *lane) bool {
 	if o == consolidate && a.ref.Session != b.ref.Session {
 		return a.ref.Session < b.ref.Session
 	}
-	if load := cmp.Compare(a.Running*b.Slots, b.Running*a.Slots); load != 0 {
-		return load < 0
+	if loadA, loadB := a.Running*b.Slots, b.Running*a.Slots; loadA != loadB {
+		return loadA < loadB
 	}
 	return a.age < b.age
 }

@@ -12,6 +12,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
+// tidyAfter is how many changed lanes Tidy leaves for the next choice. A lane often changes again first.
+const tidyAfter = 256
+
+// spareLanes is how many removed lanes are kept for reuse.
+const spareLanes = 256
+
 // Machine is the part of fsm.Machine that a Pool reads.
 type Machine interface {
 	LaneState(fsm.LaneRef) fsm.LaneState
@@ -22,10 +28,12 @@ type Machine interface {
 type Pool struct {
 	workers  map[fsm.SessionID]*lane // the first lane of each
 	groups   map[groupKey]*group     // none is empty
-	unsorted []*lane                 // to be sorted into their groups by Refresh
+	unsorted []*lane                 // to be sorted into their groups by refresh
 	reserved []*lane
+	spare    []*lane
 	added    uint64
 	size     int
+	anyUser  bool  // some lane has served only one user
 	orders   order // the last order that is maintained; consolidate only once a job has needed it
 	visits   int   // nodes that searches have visited, for tests
 }
@@ -57,7 +65,7 @@ type groupKey struct {
 
 type group struct {
 	key   groupKey
-	roots [orders]*node
+	trees [orders]tree
 	size  int
 }
 
@@ -72,7 +80,7 @@ func (p *Pool) Len() int { return p.size }
 
 // State returns the state by which a lane is ranked, or false if it is not in the pool.
 func (p *Pool) State(m Machine, ref fsm.LaneRef) (fsm.LaneState, bool) {
-	p.Refresh(m)
+	p.refresh(m)
 	if x := p.find(ref); x != nil {
 		return x.LaneState, true
 	}
@@ -100,9 +108,23 @@ func (p *Pool) Set(ref fsm.LaneRef, age uint64) {
 	}
 	p.added++
 	p.size++
-	x := &lane{ref: ref, age: age, priority: scramble(p.added), sibling: p.workers[ref.Session], stale: true, regroup: true}
+	x := p.newLane()
+	x.ref, x.age, x.priority, x.sibling = ref, age, scramble(p.added), p.workers[ref.Session]
+	x.stale, x.regroup = true, true
 	p.workers[ref.Session] = x
 	p.unsorted = append(p.unsorted, x)
+}
+
+// newLane reuses a removed lane if it can, because a lane with one slot leaves for every job. That
+// lane may still be listed as unsorted or reserved, which at worst has it read again.
+func (p *Pool) newLane() *lane {
+	last := len(p.spare) - 1
+	if last < 0 {
+		return &lane{}
+	}
+	x := p.spare[last]
+	p.spare = p.spare[:last]
+	return x
 }
 
 // Remove removes a lane, if it is in the pool.
@@ -124,8 +146,11 @@ func (p *Pool) Remove(ref fsm.LaneRef) {
 	}
 	p.unsort(x)
 	p.leaveGroups(x)
-	x.age = 0
+	x.age, x.sibling = 0, nil
 	p.size--
+	if len(p.spare) < spareLanes {
+		p.spare = append(p.spare, x)
+	}
 }
 
 // Changed must be called after a job has started or ended on a worker.
@@ -178,11 +203,17 @@ func (p *Pool) Release() (skipped []fsm.LaneRef) {
 	return skipped
 }
 
-// Refresh sorts the lanes that have changed. Choose does so too; call it regularly if lanes come and
-// go while no job arrives.
-func (p *Pool) Refresh(m Machine) {
+// Tidy must be called regularly. It keeps changes from piling up while no job arrives.
+func (p *Pool) Tidy(m Machine) {
+	if len(p.unsorted) > tidyAfter {
+		p.refresh(m)
+	}
+}
+
+// refresh sorts the lanes that have changed.
+func (p *Pool) refresh(m Machine) {
 	for _, x := range p.unsorted {
-		if x.age == 0 {
+		if x.age == 0 || x.sorted {
 			continue
 		}
 		if x.stale {
@@ -198,7 +229,7 @@ func (p *Pool) Refresh(m Machine) {
 			in := &x.members[i]
 			for o := range p.orders + 1 {
 				in.nodes[o].lane = x
-				in.group.roots[o] = o.insert(in.group.roots[o], &in.nodes[o])
+				in.group.trees[o].insert(&in.nodes[o], o)
 			}
 		}
 		x.sorted, x.stale, x.regroup = true, false, false
@@ -213,16 +244,16 @@ func (p *Pool) unsort(x *lane) {
 		return
 	}
 	for i := range x.members {
-		g := x.members[i].group
+		in := &x.members[i]
 		for o := range p.orders + 1 {
-			g.roots[o] = o.remove(g.roots[o], x)
+			in.group.trees[o].remove(&in.nodes[o])
 		}
 	}
 	x.sorted = false
 	p.unsorted = append(p.unsorted, x)
 }
 
-// maintain keeps the lanes sorted in this order too, from the next Refresh on.
+// maintain keeps the lanes sorted in this order too, from the next refresh on.
 func (p *Pool) maintain(o order) {
 	if o <= p.orders {
 		return
@@ -236,7 +267,7 @@ func (p *Pool) maintain(o order) {
 }
 
 func (p *Pool) joinGroups(x *lane) {
-	x.members = make([]member, 0, len(x.Chain)+len(x.Warm))
+	x.members = slices.Grow(x.members, len(x.Chain)+len(x.Warm))
 	for i, name := range x.Chain {
 		if !slices.Contains(x.Chain[:i], name) {
 			p.joinGroup(x, groupKey{scope: x.Scope.ID(), name: name, user: x.User})
@@ -252,6 +283,7 @@ func (p *Pool) joinGroup(x *lane, key groupKey) {
 	if g == nil {
 		g = &group{key: key}
 		p.groups[key] = g
+		p.anyUser = p.anyUser || key.user != ""
 	}
 	g.size++
 	x.members = append(x.members, member{group: g})
@@ -265,5 +297,6 @@ func (p *Pool) leaveGroups(x *lane) {
 			delete(p.groups, g.key)
 		}
 	}
-	x.members = nil
+	clear(x.members)
+	x.members = x.members[:0]
 }

@@ -92,13 +92,13 @@ func TestChooseAgreesWithAScan(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %+v goes to %+v, want %+v", seed, step, job, got, want)
 			}
 			p.Reserve(want.Lane, job)
-			p.Refresh(m)
+			p.refresh(m)
 			p.Release()
 		}
 		for ref := range m {
 			p.Remove(ref)
 		}
-		p.Refresh(m)
+		p.refresh(m)
 		if n := p.Len() + len(p.workers) + len(p.groups) + len(p.unsorted); n > 0 {
 			t.Fatalf("seed %d: an empty pool keeps %d entries", seed, n)
 		}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -10,11 +11,17 @@ import (
 // keeps only the largest count of all, and searches skip smaller subtrees instead.
 const summaryNames = 16
 
-// node is a lane in a treap: a search tree by an order, and a heap by the lanes' priorities.
+// tree is a treap of lanes: a search tree by an order, and a heap by the lanes' priorities.
+type tree struct {
+	root *node
+	// sized counts lanes with a memory budget or resources. Without any, all summaries are equal.
+	sized int
+}
+
 type node struct {
-	lane        *lane
-	left, right *node
-	most        summary
+	lane                *lane
+	parent, left, right *node
+	most                summary
 }
 
 // summary has the largest free amounts in a subtree, so that a search can skip lanes that are too full.
@@ -42,8 +49,8 @@ func (s *summary) atMost(name string) int64 {
 	return max(scheduler.CountOf(s.resources, name), s.unlisted)
 }
 
-// summarize updates the summary after a child has changed, and returns n.
-func (n *node) summarize() *node {
+// summarize updates the summary after a child has changed.
+func (n *node) summarize() {
 	s := &n.most
 	s.bytes, s.unbudgeted, s.unlisted = n.lane.FreeBytes, !n.lane.Limited, 0
 	s.resources = append(s.resources[:0], n.lane.Resources...)
@@ -60,60 +67,86 @@ func (n *node) summarize() *node {
 		}
 		s.resources = s.resources[:0]
 	}
-	return n
 }
 
-// insert returns the new root.
-func (o order) insert(root, n *node) *node {
-	switch {
-	case root == nil || n.lane.priority > root.lane.priority:
-		n.left, n.right = o.split(root, n.lane)
-		return n.summarize()
-	case o.before(n.lane, root.lane):
-		root.left = o.insert(root.left, n)
+func (x *lane) isSized() bool { return x.Limited || len(x.Resources) > 0 }
+
+// insert adds a node. Its lane must not change until it is removed.
+func (t *tree) insert(n *node, o order) {
+	var parent *node
+	link := &t.root
+	for *link != nil {
+		parent = *link
+		if o.before(n.lane, parent.lane) {
+			link = &parent.left
+		} else {
+			link = &parent.right
+		}
+	}
+	*link, n.parent, n.left, n.right = n, parent, nil, nil
+	if n.lane.isSized() {
+		t.sized++
+	}
+	n.most = summary{unbudgeted: true, resources: n.most.resources[:0]}
+	for n.parent != nil && n.lane.priority > n.parent.lane.priority {
+		t.rotateUp(n)
+	}
+	t.summarizeUp(n)
+}
+
+func (t *tree) remove(n *node) {
+	for n.left != nil && n.right != nil {
+		if n.left.lane.priority > n.right.lane.priority {
+			t.rotateUp(n.left)
+		} else {
+			t.rotateUp(n.right)
+		}
+	}
+	t.replace(n, cmp.Or(n.left, n.right))
+	t.summarizeUp(n.parent)
+	if n.lane.isSized() {
+		t.sized--
+	}
+}
+
+// rotateUp swaps a node with its parent. The caller must summarize the node afterwards.
+func (t *tree) rotateUp(n *node) {
+	parent := n.parent
+	t.replace(parent, n)
+	var moved *node
+	if parent.left == n {
+		moved, parent.left, n.right = n.right, n.right, parent
+	} else {
+		moved, parent.right, n.left = n.left, n.left, parent
+	}
+	parent.parent = n
+	if moved != nil {
+		moved.parent = parent
+	}
+	if t.sized > 0 {
+		parent.summarize()
+	}
+}
+
+// replace attaches n, which may be nil, to the parent of old.
+func (t *tree) replace(old, n *node) {
+	switch parent := old.parent; {
+	case parent == nil:
+		t.root = n
+	case parent.left == old:
+		parent.left = n
 	default:
-		root.right = o.insert(root.right, n)
+		parent.right = n
 	}
-	return root.summarize()
+	if n != nil {
+		n.parent = old.parent
+	}
 }
 
-// remove returns the new root. The lane must not have changed since it was inserted.
-func (o order) remove(root *node, x *lane) *node {
-	switch {
-	case root.lane == x:
-		return join(root.left, root.right)
-	case o.before(x, root.lane):
-		root.left = o.remove(root.left, x)
-	default:
-		root.right = o.remove(root.right, x)
+func (t *tree) summarizeUp(n *node) {
+	for ; n != nil && t.sized > 0; n = n.parent {
+		n.summarize()
 	}
-	return root.summarize()
-}
-
-func (o order) split(root *node, at *lane) (before, after *node) {
-	if root == nil {
-		return nil, nil
-	}
-	if o.before(root.lane, at) {
-		root.right, after = o.split(root.right, at)
-		return root.summarize(), after
-	}
-	before, root.left = o.split(root.left, at)
-	return before, root.summarize()
-}
-
-func join(before, after *node) *node {
-	switch {
-	case before == nil:
-		return after
-	case after == nil:
-		return before
-	case before.lane.priority > after.lane.priority:
-		before.right = join(before.right, after)
-		return before.summarize()
-	}
-	after.left = join(before, after.left)
-	return after.summarize()
 }
 
 // scramble turns a counter into a priority that keeps the trees balanced. It is SplitMix64.

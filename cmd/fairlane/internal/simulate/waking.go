@@ -136,5 +136,5 @@ func (e *engine) park() {
 	}
 	e.wake.lanes = append(e.wake.lanes, e.touched...)
 	e.touched = e.touched[:0]
-	e.pool.Refresh(e.m)
+	e.pool.Tidy(e.m)
 }
