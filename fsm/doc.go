@@ -132,7 +132,8 @@
 //	   attempts; step keys differ between clusters; a debounced duplicate deletes the job's signals;
 //	   eviction by class, which drops values before records; retention_jobs counts failures
 //	   separately; how far back a queue's history is complete; started work goes before new jobs;
-//	   idempotency keys are stored as digests, and their lifetime is a setting
+//	   idempotency keys are stored as digests, and their lifetime is a setting; jobs keep turns; a
+//	   queue's mode holds in the line "*"; shares count the slots that a job displaces
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -24,10 +24,9 @@ type choice struct {
 }
 
 // choose returns the job for the offer of a lane. It changes nothing.
-func (m *machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, bool) {
-	c, found := m.fairChoice(o)
-	if found && w != nil {
-		return m.prefer(o, w, lane, &c), true
+func (m *machine) choose(o scheduler.Offer, w *warmth, lane uint32) (c choice, found bool) {
+	if c, found = m.fairChoice(o); found && w != nil {
+		c = m.prefer(o, w, lane, &c)
 	}
 	return c, found
 }

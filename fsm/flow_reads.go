@@ -245,8 +245,8 @@ func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserS
 	}
 	uncharged := map[string]int64{} // since the last heartbeats
 	m.claims.Scan(func(_ uint64, c claim) bool {
-		if c.charges.GetLine() == line {
-			uncharged[m.claimed(c).Job.User] += m.lease - c.charges.GetChargedMs()
+		if c.charges.GetLine() == line || c.charges.GetAny().GetLine() == line {
+			uncharged[m.claimed(c).Job.User] += slotMs(c.charges, m.lease-c.charges.GetChargedMs())
 		}
 		return true
 	})
@@ -254,9 +254,9 @@ func (m *machine) rankShares(line string, loads []userLoad, n int) (list []UserS
 		if a.line != (scheduler.Line{Name: line}) {
 			return true
 		}
-		if slotMs := a.recentMs(m.lease) + uncharged[a.user]; slotMs > 0 {
+		if recent := a.recentMs(m.lease) + uncharged[a.user]; recent > 0 {
 			s := byUser[a.user]
-			s.RunMs = slotMs
+			s.RunMs = recent
 			byUser[a.user] = s
 		}
 		return true

@@ -161,7 +161,7 @@ func (s *session) displaced(lane uint32, uses *scheduler.Shape) (milliSlots int6
 
 // slotMs returns the slot time of a claim that runs this long.
 func slotMs(c *logv1.Charges, runMs int64) int64 {
-	if c.MilliSlots > 0 {
+	if c.GetMilliSlots() > 0 {
 		runMs, _ = mulDiv(runMs, c.MilliSlots, 0, milliPerSlot)
 	}
 	return runMs

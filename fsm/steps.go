@@ -10,6 +10,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // A job keeps its steps as an encoded logv1.Steps: perhaps the number of those that were dropped, then the steps. One is appended by hand,
@@ -185,6 +186,9 @@ func (m *machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint6
 func (m *machine) modeOf(line string) logv1.Mode {
 	if !m.settings.GetMultiUser() {
 		return logv1.Mode_MODE_FIFO
+	}
+	if line == scheduler.Any {
+		return m.settings.GetDefaultMode()
 	}
 	if mode := m.queueRecord(line).GetSettings().GetMode(); mode != logv1.Mode_MODE_UNSPECIFIED {
 		return mode

@@ -66,7 +66,8 @@ func (m *machine) keepsTurns() bool { return m.rules >= formatTurns && !m.former
 // orderOf returns the line whose mode chooses among the jobs of a pick's queue: that queue if it has
 // its own mode, and else the line of the pick.
 func (m *machine) orderOf(p *scheduler.Pick) string {
-	if p.Line == scheduler.Any && m.board.HasOwnOrder(p.Job.Queue) {
+	if p.Line == scheduler.Any && m.queueRecord(p.Job.Queue).GetSettings().GetMode() != logv1.Mode_MODE_UNSPECIFIED &&
+		m.settings.GetMultiUser() && m.keepsTurns() {
 		return p.Job.Queue
 	}
 	return p.Line

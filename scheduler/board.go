@@ -481,12 +481,6 @@ func (b *Board) HonorQueueModes() {
 	}
 }
 
-// HasOwnOrder reports whether the line "*" leaves the choice to this queue's line.
-func (b *Board) HasOwnOrder(name string) bool {
-	q := b.queues[name]
-	return q != nil && q.hasMode && b.roll.honorsModes
-}
-
 // ClearMode gives a queue the default mode again, as if SetMode had not been called.
 func (b *Board) ClearMode(name string) {
 	if q := b.queues[name]; q != nil {

@@ -11,6 +11,7 @@
 // order, and gets the same picks.
 //
 //	next.go             who is served next: the order between users
+//	kept.go             turns that jobs keep while they cannot start
 //	board.go            adding, removing, opening and closing
 //	part.go, heap.go    the heaps of users
 //	jobs.go, backlog.go where a job is kept, and the orders of jobs
@@ -43,7 +44,8 @@
 //
 // Users are compared by (turn, place of their best job in the part, id) in round
 // robin, and by (priority, place, id) of that job in fifo. Share compares accounts first,
-// and then as round robin. All are total orders.
+// and then as round robin. All are total orders. An older kept turn goes before that user. The line
+// "*" can then leave the choice to the queue of its job; see Pick.Delegated.
 //
 // Turns are unique, so a tie is only between users who were never served. It is decided by
 // the places of their best jobs in each part, not by the best job that this lane could take:

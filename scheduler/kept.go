@@ -88,35 +88,26 @@ func (b *Board) groupsIn(line string, user uint32, visit func(number uint32, g *
 // round of a lane. A claim that ends a kept turn adds none: otherwise two lanes could pass one back
 // and forth, while an older job that both can start waits forever.
 func (b *Board) KeptAfter(offer *Offer, line, user string, job *Job) (list []Kept) {
-	var heads []standing
-	b.eachGroup(line, user, false, func(_ *Board, _ uint32, g *group) {
-		if g.best.id != job.ID {
-			heads = append(heads, g.best)
-		}
-	})
-	if len(heads) == 0 {
+	if user == job.User && b.isOnlyHead(job) {
 		return nil
 	}
-	slices.SortFunc(heads, func(a, b standing) int { return cmp.Or(cmp.Compare(a.place, b.place), cmp.Compare(a.id, b.id)) })
-	heads = slices.CompactFunc(heads, func(a, b standing) bool { return a.id == b.id })
-
 	before, s := b.kept[lineUser{line, user}], search{board: b, offer: *offer}
 	if offer.Scope != nil {
 		s.board = b.viewOf(offer.Scope).board
 	}
 	_, endsKept := keptBy(before, &standing{id: job.ID, place: job.Place})
-	heads = slices.DeleteFunc(heads, func(head standing) bool {
-		g := s.couldStart(head.id)
-		if g == nil || g.best.id != head.id {
-			return g != nil
+	var heads []standing // that keep the turn
+	b.eachGroup(line, user, false, func(_ *Board, _ uint32, of *group) {
+		switch head, g := &of.best, s.couldStart(of.best.id); {
+		case head.id == job.ID, g != nil && g.best.id != head.id: // it starts, or is not first for this lane
+		case g == nil, user != job.User && s.board.part(g).queue.name != job.Queue: // it cannot start, or another user got the turn
+			heads = append(heads, *head)
+		case !endsKept:
+			_, endsKept = keptBy(before, head)
 		}
-		if user != job.User && s.board.part(g).queue.name != job.Queue { // the turn went to another user's job
-			return false
-		}
-		_, kept := keptBy(before, &head)
-		endsKept = endsKept || kept
-		return true
 	})
+	slices.SortFunc(heads, func(a, b standing) int { return cmp.Or(cmp.Compare(a.place, b.place), cmp.Compare(a.id, b.id)) })
+	heads = slices.CompactFunc(heads, func(a, b standing) bool { return a.id == b.id })
 	for i := 0; i < len(heads) && len(list) < maxKeptTurns; i++ {
 		turn, kept := keptBy(before, &heads[i])
 		if !kept && endsKept {
@@ -128,6 +119,22 @@ func (b *Board) KeptAfter(offer *Offer, line, user string, job *Job) (list []Kep
 		list = append(list, Kept{Job: heads[i].id, Place: heads[i].place, Turn: turn})
 	}
 	return list
+}
+
+// isOnlyHead reports cheaply that a job is the first of its user's only group, in every view.
+func (b *Board) isOnlyHead(job *Job) bool {
+	g := b.group(b.inLines(job.ID).group)
+	if g.best.id != job.ID || g.next != none || g.previous != none {
+		return false
+	}
+	for _, v := range b.views {
+		if !v.board.Has(job.ID) {
+			if _, known := v.board.users[job.User]; known {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // couldStart returns the group of a job if the offer could take that job now, and else nil.
