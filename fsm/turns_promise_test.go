@@ -221,6 +221,22 @@ func TestOrderAcrossPools(t *testing.T) {
 	})
 }
 
+func TestWhyEstimatesInLongMixedLines(t *testing.T) {
+	t.Parallel()
+	p := newPools(t, inTurns)
+	p.setMode("default", byAge)
+	p.enqueue(1, &logv1.NewJob{Kind: "k", Queue: "other", User: "cy"})
+	for thousands := uint64(1); thousands <= 20; thousands++ {
+		p.enqueue(999, &logv1.NewJob{Kind: "k", User: "ana"})
+		if last := p.enqueue(1, &logv1.NewJob{Kind: "k", User: "ben"}); thousands >= 19 {
+			a, _ := p.m.Insight().Why(fsm.JobID(last))
+			if in := a.Lines[1]; in.Estimated != (thousands == 20) || in.Ahead != 1000*thousands-uint64(count(in.Estimated)) {
+				t.Errorf("behind %d thousand jobs: %+v", thousands, in)
+			}
+		}
+	}
+}
+
 // checkOrder compares the claims of a worker on a restored machine with what the machine predicts.
 func (p *pools) checkOrder(at int, cluster logv1.Mode, modes map[string]logv1.Mode) error {
 	world, err := p.still.again()

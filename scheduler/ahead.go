@@ -92,9 +92,7 @@ func (t *Tally) Ahead(offer Offer, as Assumption) (Standing, bool) {
 		switch {
 		case !l.otherQueues:
 			s = own.standing()
-		case s.Waiting <= maxReplayedJobs:
-			l.standByReplay(&s)
-		default:
+		case s.Waiting > maxReplayedJobs || !l.standByReplay(&s):
 			if inQueue := own.standing(); q.hasMode && inQueue.Claims > s.Claims {
 				s = inQueue
 			}

@@ -5,8 +5,11 @@ import "slices"
 // When the line "*" serves several queues and one has its own mode, a user's turn can start another
 // user's job, and no formula gives a job's position. The claims are then replayed on a small board.
 
-// maxReplayedJobs is the longest line that is replayed. In a longer one, the position is an estimate.
-const maxReplayedJobs = 20_000
+// Beyond these limits, the position is an estimate.
+const (
+	maxReplayedJobs = 20_000  // in the line
+	maxReplaySteps  = 500_000 // a claim can take a step for each part
+)
 
 // replay has the turns and accounts of such a board.
 type replay struct {
@@ -77,10 +80,13 @@ func (l *line) newReplay() *replay {
 	return r
 }
 
-// standByReplay replaces what stand found to go first.
-func (l *line) standByReplay(s *Standing) {
+// standByReplay replaces what stand found to go first, unless that takes too many steps.
+func (l *line) standByReplay(s *Standing) bool {
 	r, offer, ahead := l.newReplay(), Offer{Chain: []string{Any}}, map[string]uint64{}
-	for {
+	for steps := 0; ; steps += r.board.roll.parts.len() {
+		if steps > maxReplaySteps {
+			return false
+		}
 		pick, _ := r.board.Next(offer)
 		if pick.Job.ID == l.tally.job.ID {
 			break
@@ -98,4 +104,5 @@ func (l *line) standByReplay(s *Standing) {
 		s.Claims += jobs
 		s.name(UserAhead{User: user, Jobs: jobs})
 	}
+	return true
 }
