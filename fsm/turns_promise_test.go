@@ -127,6 +127,24 @@ func TestKeptTurnsWasteNoRate(t *testing.T) {
 	}
 }
 
+func TestKeptTurnDoesNotPreventOtherHolds(t *testing.T) {
+	t.Parallel()
+	p, started := newPools(t, inTurns), 0
+	p.add("*:2", &logv1.Register{Resources: "gpu=2"})
+	p.add("*:2", &logv1.Register{Resources: "gpu=2"})
+	for _, user := range []string{"ana", "ben"} {
+		p.enqueue(1, &logv1.NewJob{Kind: "k", User: user, Limits: gpus(1)})
+	}
+	p.work(1, func(*logv1.Job) int64 { started++; return []int64{1, 1000}[started%2] }) // a long job on each worker
+	for _, user := range []string{"ana", "ben"} {
+		p.enqueue(1, &logv1.NewJob{Kind: "k", User: user, Limits: gpus(2)})
+	}
+	p.work(10, func(*logv1.Job) int64 { return 1 })
+	if list := p.m.Passed(3); len(list) != 2 || list[0].Holder == "" || list[1].Holder == "" {
+		t.Errorf("want a hold for each large job, got %v", list)
+	}
+}
+
 func TestSharesCountDisplacedSlots(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
