@@ -1,5 +1,5 @@
 // Package placement chooses the lane that gets a job, among the lanes that wait for one. The leader
-// and the simulator both use it. docs/features/placement.md states the rule.
+// and the simulator both use it. docs/placement.md states the rule.
 //
 // The choice only decides whose claim is proposed. The state machine still picks that claim's job,
 // so nothing here is replicated, and an outdated ranking cannot break a limit.
