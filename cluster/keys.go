@@ -89,6 +89,7 @@ func (n *Node) readStrict() {
 	text, err := os.ReadFile(filepath.Join(n.config.DataDir, strictFile))
 	n.strict.Store(!errors.Is(err, fs.ErrNotExist))
 	n.strictCertificates.Store(strings.Contains(string(text), strictCertificatesLine))
+	n.authKnown.Store(!n.strict.Load()) // nothing overrides the state, so there is no need to wait for noteStrict
 }
 
 // strictText returns the content of strictFile, or "" if there is to be no such file.

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -139,4 +141,18 @@ func TestCertificatesNeedKeyOnlyInANewCluster(t *testing.T) {
 			t.Error("the setting is on, although the backup may not have it")
 		}
 	})
+}
+
+// noteStrict notices a new leader only at its next poll. Until then, a revoked key would get NOT_LEADER from it.
+func TestOnlyAStoredAuthModeIsInDoubt(t *testing.T) {
+	n := &Node{config: Config{DataDir: t.TempDir()}}
+	if n.readStrict(); !n.authKnown.Load() {
+		t.Error("a node without a stored auth mode doubts its state")
+	}
+	if err := os.WriteFile(filepath.Join(n.config.DataDir, strictFile), []byte(strictLine), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if n.readStrict(); n.authKnown.Load() {
+		t.Error("a node trusts a stored auth mode that may be outdated")
+	}
 }
