@@ -42,7 +42,7 @@ func checkPipelinePromises(t *testing.T, resumes bool, wanted ...string) {
 		}
 		w.repairTheRest()
 		return nil
-	})
+	}, 127, 139, 226) // a child brings back its parent, as in about one seed of 75
 	for _, want := range append(wanted, "a repaired job succeeded", "a job came back", "a callback was copied", "a repair needed a stopped job",
 		"a repair retried several jobs", "retention deleted a job") {
 		if seen[want] == 0 && seeds >= 50 {

@@ -34,9 +34,9 @@ func eachOfSeeds(t *testing.T, count int, run func(seed uint64) error) {
 }
 
 // eachCoveringSeed is eachOfSeeds for a test that requires rare situations to occur. New seeds can
-// miss one by chance, so the fixed seeds always run too.
-func eachCoveringSeed(t *testing.T, count int, run func(seed uint64) error) {
-	seeds := testenv.Seeds(t, count)
+// miss one by chance, so the fixed seeds always run too, and so do those that are known to reach one.
+func eachCoveringSeed(t *testing.T, count int, run func(seed uint64) error, known ...uint64) {
+	seeds := append(testenv.Seeds(t, count), known...)
 	for i := range uint64(count) {
 		if !slices.Contains(seeds, i+1) {
 			seeds = append(seeds, i+1)

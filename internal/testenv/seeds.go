@@ -13,8 +13,8 @@ var failedSeeds = map[string][]uint64{
 	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
 
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
-	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
-	// It also excludes 41849183, in which a user's small warm jobs spend the turns of her GPU job.
+	// overtake their oldest; a rate is closed at each of a user's turns.
+	// In 41849183, a user's small warm jobs spend the turns of her GPU job.
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779, 41849183},
 	// The end of a full lane's oldest claim opens a scarce limit (the first three) or lifts a hold (3414).
 	// In 4594 a success makes another worker back off, and in 108639639 a new worker starts a hold.
