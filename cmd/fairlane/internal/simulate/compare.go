@@ -7,7 +7,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// A recording stops with jobs still waiting, and a simulation goes on to run them, so the two cannot
+// A recording stops with jobs still waiting, and a simulation then runs them, so the two cannot
 // be compared. This file gives each of them a counterpart.
 
 // rerun simulates a history. untilMs is the wall clock at which it stops; 0 leaves that to o.
