@@ -38,7 +38,8 @@ func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 	}
 	var pausedUntil int64
 	if isLimited(old.Job) {
-		pausedUntil = m.takeReport(f, &c, old.Job)
+		pausedUntil = m.takeRefusal(f.GetSnooze(), old.Job) // first, so that a refund opens no gate
+		m.takeReport(f, &c, old.Job)
 	}
 	m.drop(f.GetFence(), c, old.Job)
 	m.finishes.set(f.GetFence(), c.job)

@@ -2,8 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"strconv"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -197,45 +195,17 @@ func (m *machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 	}
 }
 
-// takeReport applies what a finish says about the limits of its live claim: the actual cost, and a
-// pause. It returns when that pause ends, or 0 without a pause.
-func (m *machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUntil int64) {
+// takeReport applies the actual cost that a finish reports to the limits of its live claim.
+func (m *machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) {
+	if f.Cost == nil {
+		return
+	}
 	n, before := namedIn(j), c.charges.GetCosts()
-	if f.Cost != nil {
-		c.charges = proto.CloneOf(c.charges)
-		c.charges.Costs = m.costsOf(n, f.GetCost())
-	}
-	reported, _, _ := strings.Cut(f.GetSnooze().GetLimit(), ":")
+	c.charges = proto.CloneOf(c.charges)
+	c.charges.Costs = m.costsOf(n, f.GetCost())
 	for per, id := range n.gates(j.User) {
-		var pause int64
-		if id.Limit == reported && id.Whole == (per == scheduler.PerCluster) {
-			pause = min(snoozeDelay(f.GetSnooze()), m.settingsOfLimit(id.Limit).GetMaxPauseMs())
-		}
-		if more := c.charges.Costs[per] - before[per]; more != 0 || pause > 0 {
-			m.updateGate(id, func(g *gate) {
-				if g.spend(0, more); pause > 0 {
-					if pausedUntil = later(m.wall, pause); pausedUntil > g.paused {
-						m.pauseGate(g, pausedUntil, j.Id)
-					}
-				}
-			})
+		if more := c.charges.Costs[per] - before[per]; more != 0 {
+			m.updateGate(id, func(g *gate) { g.spend(0, more) })
 		}
 	}
-	return pausedUntil
-}
-
-func snoozeDelay(s *logv1.Snooze) int64 {
-	if s.GetLimit() != "" && s.GetDelayMs() == 0 {
-		return defaultPauseMs
-	}
-	return s.GetDelayMs()
-}
-
-// foreignLimitError is the error of a job whose handler reported a limit that it does not have; else empty.
-func foreignLimitError(s *logv1.Snooze, j *logv1.Job) string {
-	name, _, _ := strings.Cut(s.GetLimit(), ":")
-	if s.GetLimit() == "" || namesLimit(j.Limits, name) {
-		return ""
-	}
-	return "the handler reported the rate limit " + strconv.QuoteToASCII(name) + ", which is not in the job's limited_by; only this job was delayed"
 }
