@@ -72,6 +72,7 @@ export interface Responses {
   "QueueService/PreviewOrder": PreviewOrderResponse;
   "QueueService/ResumeQueue": ResumeQueueResponse;
   "QueueService/SetQueue": SetQueueResponse;
+  "ResumeService/AwaitSteps": AwaitStepsResponse;
   "ResumeService/EnqueueChildren": EnqueueChildrenResponse;
   "ResumeService/ListCheckpoints": ListCheckpointsResponse;
   "ResumeService/SaveCheckpoints": SaveCheckpointsResponse;
@@ -170,6 +171,11 @@ export type Auth =
 export interface AutomaticBackups {
   lastMs?: string;
   intervalMs?: string;
+}
+
+export interface AwaitStepsResponse {
+  grant?: StepGrant;
+  cancelled?: boolean;
 }
 
 export interface BackfillScheduleResponse {
@@ -928,6 +934,7 @@ export interface LimitSettings {
   maxCost?: string;
   maxKeys?: string;
   queues?: LimitQueues;
+  steps?: boolean;
 }
 
 export interface LimitState {
@@ -1465,6 +1472,7 @@ export interface SaveCheckpointsResponse {
   renewed?: boolean;
   warning?: string;
   release?: boolean;
+  grant?: StepGrant;
 }
 
 export interface Schedule {
@@ -1649,6 +1657,13 @@ export interface Step {
   untilMs?: string;
   text: string;
   by?: string;
+}
+
+export interface StepGrant {
+  revision?: string;
+  steps?: number;
+  remainingRunMs?: string;
+  limit?: string;
 }
 
 export interface Suspension {

@@ -272,7 +272,9 @@ type LimitSettings struct {
 	// max_keys is how many keys each user can have in use. The default is 100,000.
 	MaxKeys *int64 `protobuf:"varint,5,opt,name=max_keys,json=maxKeys,proto3,oneof" json:"max_keys,omitempty"`
 	// queues are those whose jobs can name the limit.
-	Queues        *LimitQueues `protobuf:"bytes,6,opt,name=queues,proto3" json:"queues,omitempty"`
+	Queues *LimitQueues `protobuf:"bytes,6,opt,name=queues,proto3" json:"queues,omitempty"`
+	// steps applies the rates and pauses to the steps of running jobs too. It needs format version 10.
+	Steps         *bool `protobuf:"varint,7,opt,name=steps,proto3,oneof" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -347,6 +349,13 @@ func (x *LimitSettings) GetQueues() *LimitQueues {
 		return x.Queues
 	}
 	return nil
+}
+
+func (x *LimitSettings) GetSteps() bool {
+	if x != nil && x.Steps != nil {
+		return *x.Steps
+	}
+	return false
 }
 
 // LimitTarget is one user of a limit per user or key, or one key of that user.
@@ -1463,7 +1472,7 @@ const file_fairlane_v1_limit_proto_rawDesc = "" +
 	"\x06_burstB\r\n" +
 	"\v_cost_burst\"#\n" +
 	"\vLimitQueues\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"\xbe\x02\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xe3\x02\n" +
 	"\rLimitSettings\x12,\n" +
 	"\x03per\x18\x01 \x01(\x0e2\x15.fairlane.v1.LimitPerH\x00R\x03per\x88\x01\x01\x123\n" +
 	"\anumbers\x18\x02 \x01(\v2\x19.fairlane.v1.LimitNumbersR\anumbers\x12%\n" +
@@ -1471,11 +1480,13 @@ const file_fairlane_v1_limit_proto_rawDesc = "" +
 	"maxPauseMs\x88\x01\x01\x12\x1e\n" +
 	"\bmax_cost\x18\x04 \x01(\x03H\x02R\amaxCost\x88\x01\x01\x12\x1e\n" +
 	"\bmax_keys\x18\x05 \x01(\x03H\x03R\amaxKeys\x88\x01\x01\x120\n" +
-	"\x06queues\x18\x06 \x01(\v2\x18.fairlane.v1.LimitQueuesR\x06queuesB\x06\n" +
+	"\x06queues\x18\x06 \x01(\v2\x18.fairlane.v1.LimitQueuesR\x06queues\x12\x19\n" +
+	"\x05steps\x18\a \x01(\bH\x04R\x05steps\x88\x01\x01B\x06\n" +
 	"\x04_perB\x0f\n" +
 	"\r_max_pause_msB\v\n" +
 	"\t_max_costB\v\n" +
-	"\t_max_keys\"3\n" +
+	"\t_max_keysB\b\n" +
+	"\x06_steps\"3\n" +
 	"\vLimitTarget\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\"\x83\x03\n" +

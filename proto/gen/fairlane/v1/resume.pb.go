@@ -333,7 +333,10 @@ type SaveCheckpointsRequest struct {
 	CheckPath *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
 	// busy_ms is as in Suspend, for a branch that continued after the handler had returned. The claim can
 	// have ended. Above one minute, it only produces a warning.
-	BusyMs        int64 `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
+	BusyMs int64 `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
+	// steps is set once a response has had a grant. Without it, each save that raises the cost counts as
+	// one paid step, and the job waits for nothing.
+	Steps         *StepCounts `protobuf:"bytes,13,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,6 +455,291 @@ func (x *SaveCheckpointsRequest) GetBusyMs() int64 {
 	return 0
 }
 
+func (x *SaveCheckpointsRequest) GetSteps() *StepCounts {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// StepCounts describes the unsaved steps of an attempt, as of the request's sequence number. A step
+// that encloses a running or waiting step does not count as running.
+type StepCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// paid is how many steps have ended and reported a cost, including those that this request saves.
+	Paid uint32 `protobuf:"varint,1,opt,name=paid,proto3" json:"paid,omitempty"`
+	// running is how many steps are running their functions.
+	Running uint32 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	// waiting is how many steps wait for a grant.
+	Waiting       uint32 `protobuf:"varint,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepCounts) Reset() {
+	*x = StepCounts{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepCounts) ProtoMessage() {}
+
+func (x *StepCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
+func (*StepCounts) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *StepCounts) GetPaid() uint32 {
+	if x != nil {
+		return x.Paid
+	}
+	return 0
+}
+
+func (x *StepCounts) GetRunning() uint32 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *StepCounts) GetWaiting() uint32 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+// StepGrant says how far the job's named limits let an attempt go.
+type StepGrant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// revision orders the grants of a claim. Ignore a grant with a lower one than the latest.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// steps: a step may start while paid + running is less than this. It can decrease.
+	Steps uint32 `protobuf:"varint,2,opt,name=steps,proto3" json:"steps,omitempty"`
+	// remaining_run_ms is what is left of max_run, which does not elapse while a step waits. It is 0 for
+	// a job without max_run.
+	RemainingRunMs int64 `protobuf:"varint,3,opt,name=remaining_run_ms,json=remainingRunMs,proto3" json:"remaining_run_ms,omitempty"`
+	// limit is the named limit that the next step waits for, if any.
+	Limit         string `protobuf:"bytes,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepGrant) Reset() {
+	*x = StepGrant{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepGrant) ProtoMessage() {}
+
+func (x *StepGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepGrant.ProtoReflect.Descriptor instead.
+func (*StepGrant) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StepGrant) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *StepGrant) GetSteps() uint32 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *StepGrant) GetRemainingRunMs() int64 {
+	if x != nil {
+		return x.RemainingRunMs
+	}
+	return 0
+}
+
+func (x *StepGrant) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+type AwaitStepsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// session, fence, sequence, cost and steps are as in SaveCheckpointsRequest. steps is required.
+	Session  uint64      `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Fence    uint64      `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
+	Sequence uint64      `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Cost     *int64      `protobuf:"varint,4,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	Steps    *StepCounts `protobuf:"bytes,5,opt,name=steps,proto3" json:"steps,omitempty"`
+	// wait_ms is at most 30 s. The cluster can respond earlier.
+	WaitMs        int64 `protobuf:"varint,6,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitStepsRequest) Reset() {
+	*x = AwaitStepsRequest{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitStepsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitStepsRequest) ProtoMessage() {}
+
+func (x *AwaitStepsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitStepsRequest.ProtoReflect.Descriptor instead.
+func (*AwaitStepsRequest) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AwaitStepsRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *AwaitStepsRequest) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *AwaitStepsRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *AwaitStepsRequest) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
+func (x *AwaitStepsRequest) GetSteps() *StepCounts {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *AwaitStepsRequest) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+type AwaitStepsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Grant *StepGrant             `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
+	// cancelled is as in SaveCheckpointsResponse.
+	Cancelled     bool `protobuf:"varint,2,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitStepsResponse) Reset() {
+	*x = AwaitStepsResponse{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitStepsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitStepsResponse) ProtoMessage() {}
+
+func (x *AwaitStepsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitStepsResponse.ProtoReflect.Descriptor instead.
+func (*AwaitStepsResponse) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AwaitStepsResponse) GetGrant() *StepGrant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *AwaitStepsResponse) GetCancelled() bool {
+	if x != nil {
+		return x.Cancelled
+	}
+	return false
+}
+
 type NewWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is signal:NAME, sleep:NAME, or children: and any text that identifies the set of children.
@@ -471,7 +759,7 @@ type NewWait struct {
 
 func (x *NewWait) Reset() {
 	*x = NewWait{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +771,7 @@ func (x *NewWait) String() string {
 func (*NewWait) ProtoMessage() {}
 
 func (x *NewWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -496,7 +784,7 @@ func (x *NewWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
 func (*NewWait) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NewWait) GetName() string {
@@ -552,7 +840,7 @@ type ForgetErrors struct {
 
 func (x *ForgetErrors) Reset() {
 	*x = ForgetErrors{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -564,7 +852,7 @@ func (x *ForgetErrors) String() string {
 func (*ForgetErrors) ProtoMessage() {}
 
 func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -577,7 +865,7 @@ func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
 func (*ForgetErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForgetErrors) GetRaised() []uint64 {
@@ -601,7 +889,7 @@ type CheckPath struct {
 
 func (x *CheckPath) Reset() {
 	*x = CheckPath{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +901,7 @@ func (x *CheckPath) String() string {
 func (*CheckPath) ProtoMessage() {}
 
 func (x *CheckPath) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +914,7 @@ func (x *CheckPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
 func (*CheckPath) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckPath) GetSignal() string {
@@ -668,7 +956,7 @@ type WaitStatus struct {
 
 func (x *WaitStatus) Reset() {
 	*x = WaitStatus{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +968,7 @@ func (x *WaitStatus) String() string {
 func (*WaitStatus) ProtoMessage() {}
 
 func (x *WaitStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +981,7 @@ func (x *WaitStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
 func (*WaitStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WaitStatus) GetNumber() uint64 {
@@ -762,7 +1050,7 @@ type NewCheckpoint struct {
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +1062,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +1075,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -864,14 +1152,16 @@ type SaveCheckpointsResponse struct {
 	Warning string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
 	// release is true if checkpoints are short of space. The worker should let running steps end, and
 	// release the job instead of starting another, as in a graceful shutdown.
-	Release       bool `protobuf:"varint,9,opt,name=release,proto3" json:"release,omitempty"`
+	Release bool `protobuf:"varint,9,opt,name=release,proto3" json:"release,omitempty"`
+	// grant is set if the request has steps, or if a named limit of the job applies to steps.
+	Grant         *StepGrant `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveCheckpointsResponse) Reset() {
 	*x = SaveCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +1173,7 @@ func (x *SaveCheckpointsResponse) String() string {
 func (*SaveCheckpointsResponse) ProtoMessage() {}
 
 func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1186,7 @@ func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*SaveCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SaveCheckpointsResponse) GetCancelled() bool {
@@ -955,6 +1245,13 @@ func (x *SaveCheckpointsResponse) GetRelease() bool {
 	return false
 }
 
+func (x *SaveCheckpointsResponse) GetGrant() *StepGrant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
 type EnqueueChildrenRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -967,7 +1264,7 @@ type EnqueueChildrenRequest struct {
 
 func (x *EnqueueChildrenRequest) Reset() {
 	*x = EnqueueChildrenRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1276,7 @@ func (x *EnqueueChildrenRequest) String() string {
 func (*EnqueueChildrenRequest) ProtoMessage() {}
 
 func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1289,7 @@ func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EnqueueChildrenRequest) GetSession() uint64 {
@@ -1030,7 +1327,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1339,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1352,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NewChild) GetName() string {
@@ -1088,7 +1385,7 @@ type EnqueueChildrenResponse struct {
 
 func (x *EnqueueChildrenResponse) Reset() {
 	*x = EnqueueChildrenResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1397,7 @@ func (x *EnqueueChildrenResponse) String() string {
 func (*EnqueueChildrenResponse) ProtoMessage() {}
 
 func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1410,7 @@ func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EnqueueChildrenResponse) GetIds() []uint64 {
@@ -1163,7 +1460,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1472,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1485,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SignalJobRequest) GetId() uint64 {
@@ -1267,7 +1564,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1576,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1589,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SignalJobResponse) GetStored() bool {
@@ -1347,7 +1644,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1656,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1669,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListCheckpointsRequest) GetId() uint64 {
@@ -1443,7 +1740,7 @@ type ListCheckpointsResponse struct {
 
 func (x *ListCheckpointsResponse) Reset() {
 	*x = ListCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1752,7 @@ func (x *ListCheckpointsResponse) String() string {
 func (*ListCheckpointsResponse) ProtoMessage() {}
 
 func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1765,7 @@ func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListCheckpointsResponse) GetCheckpoints() []*JobCheckpoint {
@@ -1522,7 +1819,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06output\x18\x12 \x01(\fR\x06output\x12\x16\n" +
 	"\x06echoed\x18\x13 \x01(\bR\x06echoed\x12\x18\n" +
 	"\aretried\x18\x14 \x01(\bR\aretried\x12\x17\n" +
-	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xc4\x03\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xf3\x03\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1538,8 +1835,30 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	" \x01(\v2\x19.fairlane.v1.ForgetErrorsR\x06forget\x125\n" +
 	"\n" +
 	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPath\x12\x17\n" +
-	"\abusy_ms\x18\f \x01(\x03R\x06busyMsB\a\n" +
-	"\x05_cost\"\x9f\x01\n" +
+	"\abusy_ms\x18\f \x01(\x03R\x06busyMs\x12-\n" +
+	"\x05steps\x18\r \x01(\v2\x17.fairlane.v1.StepCountsR\x05stepsB\a\n" +
+	"\x05_cost\"T\n" +
+	"\n" +
+	"StepCounts\x12\x12\n" +
+	"\x04paid\x18\x01 \x01(\rR\x04paid\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\rR\arunning\x12\x18\n" +
+	"\awaiting\x18\x03 \x01(\rR\awaiting\"}\n" +
+	"\tStepGrant\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
+	"\x05steps\x18\x02 \x01(\rR\x05steps\x12(\n" +
+	"\x10remaining_run_ms\x18\x03 \x01(\x03R\x0eremainingRunMs\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\tR\x05limit\"\xc9\x01\n" +
+	"\x11AwaitStepsRequest\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
+	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x17\n" +
+	"\x04cost\x18\x04 \x01(\x03H\x00R\x04cost\x88\x01\x01\x12-\n" +
+	"\x05steps\x18\x05 \x01(\v2\x17.fairlane.v1.StepCountsR\x05steps\x12\x17\n" +
+	"\await_ms\x18\x06 \x01(\x03R\x06waitMsB\a\n" +
+	"\x05_cost\"`\n" +
+	"\x12AwaitStepsResponse\x12,\n" +
+	"\x05grant\x18\x01 \x01(\v2\x16.fairlane.v1.StepGrantR\x05grant\x12\x1c\n" +
+	"\tcancelled\x18\x02 \x01(\bR\tcancelled\"\x9f\x01\n" +
 	"\aNewWait\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1571,7 +1890,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
 	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\x9d\x02\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xcb\x02\n" +
 	"\x17SaveCheckpointsResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x16\n" +
@@ -1580,7 +1899,9 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x05waits\x18\x05 \x03(\v2\x17.fairlane.v1.WaitStatusR\x05waits\x12\x18\n" +
 	"\arenewed\x18\x06 \x01(\bR\arenewed\x12\x18\n" +
 	"\awarning\x18\b \x01(\tR\awarning\x12\x18\n" +
-	"\arelease\x18\t \x01(\bR\areleaseJ\x04\b\a\x10\b\"{\n" +
+	"\arelease\x18\t \x01(\bR\arelease\x12,\n" +
+	"\x05grant\x18\n" +
+	" \x01(\v2\x16.fairlane.v1.StepGrantR\x05grantJ\x04\b\a\x10\b\"{\n" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +
@@ -1628,9 +1949,11 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x15CHECKPOINT_TYPE_CHILD\x10\x03\x12\x1a\n" +
 	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04\x12\x19\n" +
 	"\x15CHECKPOINT_TYPE_ERROR\x10\x05\x12\x18\n" +
-	"\x14CHECKPOINT_TYPE_WAIT\x10\x062\xfa\x02\n" +
+	"\x14CHECKPOINT_TYPE_WAIT\x10\x062\xc9\x03\n" +
 	"\rResumeService\x12\\\n" +
-	"\x0fSaveCheckpoints\x12#.fairlane.v1.SaveCheckpointsRequest\x1a$.fairlane.v1.SaveCheckpointsResponse\x12\\\n" +
+	"\x0fSaveCheckpoints\x12#.fairlane.v1.SaveCheckpointsRequest\x1a$.fairlane.v1.SaveCheckpointsResponse\x12M\n" +
+	"\n" +
+	"AwaitSteps\x12\x1e.fairlane.v1.AwaitStepsRequest\x1a\x1f.fairlane.v1.AwaitStepsResponse\x12\\\n" +
 	"\x0fEnqueueChildren\x12#.fairlane.v1.EnqueueChildrenRequest\x1a$.fairlane.v1.EnqueueChildrenResponse\x12J\n" +
 	"\tSignalJob\x12\x1d.fairlane.v1.SignalJobRequest\x1a\x1e.fairlane.v1.SignalJobResponse\x12a\n" +
 	"\x0fListCheckpoints\x12#.fairlane.v1.ListCheckpointsRequest\x1a$.fairlane.v1.ListCheckpointsResponse\"\x03\x90\x02\x01BIZGgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1;fairlanev1b\x06proto3"
@@ -1648,61 +1971,71 @@ func file_fairlane_v1_resume_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_resume_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_fairlane_v1_resume_proto_goTypes = []any{
 	(CheckpointType)(0),             // 0: fairlane.v1.CheckpointType
 	(*JobCheckpoint)(nil),           // 1: fairlane.v1.JobCheckpoint
 	(*SaveCheckpointsRequest)(nil),  // 2: fairlane.v1.SaveCheckpointsRequest
-	(*NewWait)(nil),                 // 3: fairlane.v1.NewWait
-	(*ForgetErrors)(nil),            // 4: fairlane.v1.ForgetErrors
-	(*CheckPath)(nil),               // 5: fairlane.v1.CheckPath
-	(*WaitStatus)(nil),              // 6: fairlane.v1.WaitStatus
-	(*NewCheckpoint)(nil),           // 7: fairlane.v1.NewCheckpoint
-	(*SaveCheckpointsResponse)(nil), // 8: fairlane.v1.SaveCheckpointsResponse
-	(*EnqueueChildrenRequest)(nil),  // 9: fairlane.v1.EnqueueChildrenRequest
-	(*NewChild)(nil),                // 10: fairlane.v1.NewChild
-	(*EnqueueChildrenResponse)(nil), // 11: fairlane.v1.EnqueueChildrenResponse
-	(*SignalJobRequest)(nil),        // 12: fairlane.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),       // 13: fairlane.v1.SignalJobResponse
-	(*ListCheckpointsRequest)(nil),  // 14: fairlane.v1.ListCheckpointsRequest
-	(*ListCheckpointsResponse)(nil), // 15: fairlane.v1.ListCheckpointsResponse
-	(*Position)(nil),                // 16: fairlane.v1.Position
-	(*NewJob)(nil),                  // 17: fairlane.v1.NewJob
-	(*ErrorBody)(nil),               // 18: fairlane.v1.ErrorBody
-	(*Repeat)(nil),                  // 19: fairlane.v1.Repeat
-	(JobState)(0),                   // 20: fairlane.v1.JobState
+	(*StepCounts)(nil),              // 3: fairlane.v1.StepCounts
+	(*StepGrant)(nil),               // 4: fairlane.v1.StepGrant
+	(*AwaitStepsRequest)(nil),       // 5: fairlane.v1.AwaitStepsRequest
+	(*AwaitStepsResponse)(nil),      // 6: fairlane.v1.AwaitStepsResponse
+	(*NewWait)(nil),                 // 7: fairlane.v1.NewWait
+	(*ForgetErrors)(nil),            // 8: fairlane.v1.ForgetErrors
+	(*CheckPath)(nil),               // 9: fairlane.v1.CheckPath
+	(*WaitStatus)(nil),              // 10: fairlane.v1.WaitStatus
+	(*NewCheckpoint)(nil),           // 11: fairlane.v1.NewCheckpoint
+	(*SaveCheckpointsResponse)(nil), // 12: fairlane.v1.SaveCheckpointsResponse
+	(*EnqueueChildrenRequest)(nil),  // 13: fairlane.v1.EnqueueChildrenRequest
+	(*NewChild)(nil),                // 14: fairlane.v1.NewChild
+	(*EnqueueChildrenResponse)(nil), // 15: fairlane.v1.EnqueueChildrenResponse
+	(*SignalJobRequest)(nil),        // 16: fairlane.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),       // 17: fairlane.v1.SignalJobResponse
+	(*ListCheckpointsRequest)(nil),  // 18: fairlane.v1.ListCheckpointsRequest
+	(*ListCheckpointsResponse)(nil), // 19: fairlane.v1.ListCheckpointsResponse
+	(*Position)(nil),                // 20: fairlane.v1.Position
+	(*NewJob)(nil),                  // 21: fairlane.v1.NewJob
+	(*ErrorBody)(nil),               // 22: fairlane.v1.ErrorBody
+	(*Repeat)(nil),                  // 23: fairlane.v1.Repeat
+	(JobState)(0),                   // 24: fairlane.v1.JobState
 }
 var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.JobCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	7,  // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
-	3,  // 2: fairlane.v1.SaveCheckpointsRequest.waits:type_name -> fairlane.v1.NewWait
-	4,  // 3: fairlane.v1.SaveCheckpointsRequest.forget:type_name -> fairlane.v1.ForgetErrors
-	5,  // 4: fairlane.v1.SaveCheckpointsRequest.check_path:type_name -> fairlane.v1.CheckPath
-	0,  // 5: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	16, // 6: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
-	6,  // 7: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
-	10, // 8: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
-	17, // 9: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
-	18, // 10: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
-	16, // 11: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
-	19, // 12: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
-	20, // 13: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
-	16, // 14: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
-	0,  // 15: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
-	1,  // 16: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
-	2,  // 17: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
-	9,  // 18: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
-	12, // 19: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
-	14, // 20: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
-	8,  // 21: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
-	11, // 22: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
-	13, // 23: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
-	15, // 24: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
-	21, // [21:25] is the sub-list for method output_type
-	17, // [17:21] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	11, // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
+	7,  // 2: fairlane.v1.SaveCheckpointsRequest.waits:type_name -> fairlane.v1.NewWait
+	8,  // 3: fairlane.v1.SaveCheckpointsRequest.forget:type_name -> fairlane.v1.ForgetErrors
+	9,  // 4: fairlane.v1.SaveCheckpointsRequest.check_path:type_name -> fairlane.v1.CheckPath
+	3,  // 5: fairlane.v1.SaveCheckpointsRequest.steps:type_name -> fairlane.v1.StepCounts
+	3,  // 6: fairlane.v1.AwaitStepsRequest.steps:type_name -> fairlane.v1.StepCounts
+	4,  // 7: fairlane.v1.AwaitStepsResponse.grant:type_name -> fairlane.v1.StepGrant
+	0,  // 8: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
+	20, // 9: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
+	10, // 10: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
+	4,  // 11: fairlane.v1.SaveCheckpointsResponse.grant:type_name -> fairlane.v1.StepGrant
+	14, // 12: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
+	21, // 13: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
+	22, // 14: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
+	20, // 15: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
+	23, // 16: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
+	24, // 17: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
+	20, // 18: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
+	0,  // 19: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
+	1,  // 20: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
+	2,  // 21: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
+	5,  // 22: fairlane.v1.ResumeService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
+	13, // 23: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
+	16, // 24: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
+	18, // 25: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	12, // 26: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
+	6,  // 27: fairlane.v1.ResumeService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
+	15, // 28: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
+	17, // 29: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
+	19, // 30: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	26, // [26:31] is the sub-list for method output_type
+	21, // [21:26] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_resume_proto_init() }
@@ -1712,7 +2045,8 @@ func file_fairlane_v1_resume_proto_init() {
 	}
 	file_fairlane_v1_job_proto_init()
 	file_fairlane_v1_resume_proto_msgTypes[1].OneofWrappers = []any{}
-	file_fairlane_v1_resume_proto_msgTypes[11].OneofWrappers = []any{
+	file_fairlane_v1_resume_proto_msgTypes[4].OneofWrappers = []any{}
+	file_fairlane_v1_resume_proto_msgTypes[15].OneofWrappers = []any{
 		(*SignalJobRequest_Json)(nil),
 		(*SignalJobRequest_Data)(nil),
 	}
@@ -1722,7 +2056,7 @@ func file_fairlane_v1_resume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_resume_proto_rawDesc), len(file_fairlane_v1_resume_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

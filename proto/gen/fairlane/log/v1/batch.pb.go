@@ -3362,6 +3362,7 @@ type SaveCheckpoints struct {
 	Forget        *ForgetErrors `protobuf:"bytes,10,opt,name=forget,proto3" json:"forget,omitempty"`
 	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
 	BusyMs        int64         `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
+	Steps         *StepCounts   `protobuf:"bytes,13,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3480,6 +3481,141 @@ func (x *SaveCheckpoints) GetBusyMs() int64 {
 	return 0
 }
 
+func (x *SaveCheckpoints) GetSteps() *StepCounts {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+type StepCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Paid          uint32                 `protobuf:"varint,1,opt,name=paid,proto3" json:"paid,omitempty"`
+	Running       uint32                 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	Waiting       uint32                 `protobuf:"varint,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepCounts) Reset() {
+	*x = StepCounts{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepCounts) ProtoMessage() {}
+
+func (x *StepCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
+func (*StepCounts) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *StepCounts) GetPaid() uint32 {
+	if x != nil {
+		return x.Paid
+	}
+	return 0
+}
+
+func (x *StepCounts) GetRunning() uint32 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *StepCounts) GetWaiting() uint32 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+type StepGrant struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Revision       uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Steps          uint32                 `protobuf:"varint,2,opt,name=steps,proto3" json:"steps,omitempty"`
+	RemainingRunMs int64                  `protobuf:"varint,3,opt,name=remaining_run_ms,json=remainingRunMs,proto3" json:"remaining_run_ms,omitempty"`
+	Limit          string                 `protobuf:"bytes,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *StepGrant) Reset() {
+	*x = StepGrant{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepGrant) ProtoMessage() {}
+
+func (x *StepGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepGrant.ProtoReflect.Descriptor instead.
+func (*StepGrant) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *StepGrant) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *StepGrant) GetSteps() uint32 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *StepGrant) GetRemainingRunMs() int64 {
+	if x != nil {
+		return x.RemainingRunMs
+	}
+	return 0
+}
+
+func (x *StepGrant) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
 type NewWait struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3494,7 +3630,7 @@ type NewWait struct {
 
 func (x *NewWait) Reset() {
 	*x = NewWait{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3506,7 +3642,7 @@ func (x *NewWait) String() string {
 func (*NewWait) ProtoMessage() {}
 
 func (x *NewWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3519,7 +3655,7 @@ func (x *NewWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
 func (*NewWait) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NewWait) GetName() string {
@@ -3573,7 +3709,7 @@ type ForgetErrors struct {
 
 func (x *ForgetErrors) Reset() {
 	*x = ForgetErrors{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3721,7 @@ func (x *ForgetErrors) String() string {
 func (*ForgetErrors) ProtoMessage() {}
 
 func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3734,7 @@ func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
 func (*ForgetErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ForgetErrors) GetRaised() []uint64 {
@@ -3619,7 +3755,7 @@ type CheckPath struct {
 
 func (x *CheckPath) Reset() {
 	*x = CheckPath{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +3767,7 @@ func (x *CheckPath) String() string {
 func (*CheckPath) ProtoMessage() {}
 
 func (x *CheckPath) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3780,7 @@ func (x *CheckPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
 func (*CheckPath) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CheckPath) GetSignal() string {
@@ -3682,7 +3818,7 @@ type WaitStatus struct {
 
 func (x *WaitStatus) Reset() {
 	*x = WaitStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +3830,7 @@ func (x *WaitStatus) String() string {
 func (*WaitStatus) ProtoMessage() {}
 
 func (x *WaitStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +3843,7 @@ func (x *WaitStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
 func (*WaitStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WaitStatus) GetNumber() uint64 {
@@ -3769,7 +3905,7 @@ type NewCheckpoint struct {
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3917,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3930,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -3864,7 +4000,7 @@ type EnqueueChildren struct {
 
 func (x *EnqueueChildren) Reset() {
 	*x = EnqueueChildren{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3876,7 +4012,7 @@ func (x *EnqueueChildren) String() string {
 func (*EnqueueChildren) ProtoMessage() {}
 
 func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3889,7 +4025,7 @@ func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildren.ProtoReflect.Descriptor instead.
 func (*EnqueueChildren) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EnqueueChildren) GetSession() uint64 {
@@ -3923,7 +4059,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3935,7 +4071,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3948,7 +4084,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NewChild) GetName() string {
@@ -3976,7 +4112,7 @@ type SignalJob struct {
 
 func (x *SignalJob) Reset() {
 	*x = SignalJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4124,7 @@ func (x *SignalJob) String() string {
 func (*SignalJob) ProtoMessage() {}
 
 func (x *SignalJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4137,7 @@ func (x *SignalJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJob.ProtoReflect.Descriptor instead.
 func (*SignalJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SignalJob) GetJob() uint64 {
@@ -4039,7 +4175,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4051,7 +4187,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4064,7 +4200,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Suspend) GetSignal() string {
@@ -4112,7 +4248,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4260,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4273,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -4157,7 +4293,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4305,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4182,7 +4318,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Label) GetKey() string {
@@ -4227,7 +4363,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4375,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4388,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NewJob) GetKind() string {
@@ -4371,7 +4507,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4383,7 +4519,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4396,7 +4532,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -4423,7 +4559,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4571,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +4584,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -4475,7 +4611,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4487,7 +4623,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4500,7 +4636,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -4529,7 +4665,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +4677,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +4690,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4601,7 +4737,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4613,7 +4749,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4626,7 +4762,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -4746,7 +4882,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4894,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4907,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -4799,7 +4935,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +4947,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +4960,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -4855,7 +4991,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +5003,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +5016,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -4924,7 +5060,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5072,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5085,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -4982,7 +5118,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5130,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5143,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Success) GetResult() []byte {
@@ -5030,7 +5166,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5042,7 +5178,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5055,7 +5191,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Failure) GetError() string {
@@ -5097,7 +5233,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5245,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5258,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -5148,7 +5284,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5296,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5309,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -5193,7 +5329,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5341,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5218,7 +5354,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -5244,7 +5380,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5256,7 +5392,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5269,7 +5405,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -5294,7 +5430,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5442,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5455,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -5360,7 +5496,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5508,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5521,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Payload) GetData() []byte {
@@ -5422,7 +5558,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5434,7 +5570,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5447,7 +5583,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -5516,7 +5652,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5528,7 +5664,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5541,7 +5677,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -5568,7 +5704,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5716,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5729,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -5619,7 +5755,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5767,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5780,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -5664,7 +5800,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5676,7 +5812,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5689,7 +5825,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -5709,7 +5845,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5721,7 +5857,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5734,7 +5870,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -5758,7 +5894,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5770,7 +5906,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +5919,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -5841,7 +5977,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5853,7 +5989,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5866,7 +6002,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -5991,7 +6127,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6003,7 +6139,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +6152,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -6046,7 +6182,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6058,7 +6194,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6071,7 +6207,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -6118,7 +6254,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6266,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6279,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -6154,20 +6290,22 @@ func (x *LimitQueues) GetNames() []string {
 }
 
 type LimitSettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Per           *LimitPer              `protobuf:"varint,1,opt,name=per,proto3,enum=fairlane.log.v1.LimitPer,oneof" json:"per,omitempty"`
-	Numbers       *LimitNumbers          `protobuf:"bytes,2,opt,name=numbers,proto3" json:"numbers,omitempty"`
-	MaxPauseMs    *int64                 `protobuf:"varint,3,opt,name=max_pause_ms,json=maxPauseMs,proto3,oneof" json:"max_pause_ms,omitempty"`
-	MaxCost       *int64                 `protobuf:"varint,4,opt,name=max_cost,json=maxCost,proto3,oneof" json:"max_cost,omitempty"`
-	MaxKeys       *int64                 `protobuf:"varint,5,opt,name=max_keys,json=maxKeys,proto3,oneof" json:"max_keys,omitempty"`
-	Queues        *LimitQueues           `protobuf:"bytes,6,opt,name=queues,proto3" json:"queues,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Per        *LimitPer              `protobuf:"varint,1,opt,name=per,proto3,enum=fairlane.log.v1.LimitPer,oneof" json:"per,omitempty"`
+	Numbers    *LimitNumbers          `protobuf:"bytes,2,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	MaxPauseMs *int64                 `protobuf:"varint,3,opt,name=max_pause_ms,json=maxPauseMs,proto3,oneof" json:"max_pause_ms,omitempty"`
+	MaxCost    *int64                 `protobuf:"varint,4,opt,name=max_cost,json=maxCost,proto3,oneof" json:"max_cost,omitempty"`
+	MaxKeys    *int64                 `protobuf:"varint,5,opt,name=max_keys,json=maxKeys,proto3,oneof" json:"max_keys,omitempty"`
+	Queues     *LimitQueues           `protobuf:"bytes,6,opt,name=queues,proto3" json:"queues,omitempty"`
+	// Since rules 10.
+	Steps         *bool `protobuf:"varint,7,opt,name=steps,proto3,oneof" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6179,7 +6317,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6192,7 +6330,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -6237,6 +6375,13 @@ func (x *LimitSettings) GetQueues() *LimitQueues {
 	return nil
 }
 
+func (x *LimitSettings) GetSteps() bool {
+	if x != nil && x.Steps != nil {
+		return *x.Steps
+	}
+	return false
+}
+
 type LimitTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -6247,7 +6392,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6404,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6272,7 +6417,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -6301,7 +6446,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6313,7 +6458,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6326,7 +6471,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetLimit) GetName() string {
@@ -6361,7 +6506,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6373,7 +6518,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6386,7 +6531,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -6415,7 +6560,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6427,7 +6572,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6440,7 +6585,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -6475,7 +6620,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6487,7 +6632,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +6645,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -6537,7 +6682,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6549,7 +6694,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6562,7 +6707,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetUser) GetName() string {
@@ -6599,7 +6744,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6611,7 +6756,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6624,7 +6769,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -6661,7 +6806,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +6818,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +6831,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetQueue) GetName() string {
@@ -6719,7 +6864,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +6876,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +6889,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -6794,7 +6939,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6951,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6964,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -6999,7 +7144,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7156,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7169,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -7052,7 +7197,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7209,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7222,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetNode) GetId() string {
@@ -7132,7 +7277,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7144,7 +7289,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7157,7 +7302,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -7185,7 +7330,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7342,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7355,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NameCluster) GetId() string {
@@ -7259,7 +7404,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7271,7 +7416,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7284,7 +7429,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -7324,7 +7469,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7336,7 +7481,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7349,7 +7494,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Schedule) GetName() string {
@@ -7471,7 +7616,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7483,7 +7628,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7496,7 +7641,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -7550,7 +7695,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7562,7 +7707,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7575,7 +7720,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -7644,7 +7789,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7656,7 +7801,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7669,7 +7814,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -7695,7 +7840,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7707,7 +7852,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7865,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -7744,7 +7889,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7756,7 +7901,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7769,7 +7914,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -7817,7 +7962,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7829,7 +7974,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7842,7 +7987,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -7867,7 +8012,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7879,7 +8024,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +8037,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -7940,7 +8085,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7952,7 +8097,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7965,7 +8110,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -7998,7 +8143,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8155,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8168,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -8107,7 +8252,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8119,7 +8264,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8132,7 +8277,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -8214,7 +8359,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8371,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8384,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ApiKey) GetName() string {
@@ -8406,7 +8551,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8418,7 +8563,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8431,7 +8576,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -8508,7 +8653,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8520,7 +8665,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8678,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -8583,7 +8728,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8595,7 +8740,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8608,7 +8753,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -8635,7 +8780,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8647,7 +8792,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8660,7 +8805,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -8680,7 +8825,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8692,7 +8837,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8705,7 +8850,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *KeyUse) GetName() string {
@@ -8733,7 +8878,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +8890,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8758,7 +8903,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Note) GetAction() string {
@@ -8784,7 +8929,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +8941,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +8954,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -8852,7 +8997,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8864,7 +9009,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8877,7 +9022,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -9256,7 +9401,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9268,7 +9413,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9281,7 +9426,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -9308,7 +9453,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9320,7 +9465,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9333,7 +9478,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Param) GetKey() string {
@@ -9368,7 +9513,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9380,7 +9525,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9393,7 +9538,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -9461,7 +9606,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9473,7 +9618,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9486,7 +9631,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -9507,7 +9652,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +9664,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +9677,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -9575,7 +9720,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9587,7 +9732,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9600,7 +9745,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -9677,7 +9822,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9689,7 +9834,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9702,7 +9847,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -9738,7 +9883,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9895,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9908,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -9803,7 +9948,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9815,7 +9960,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9828,7 +9973,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -9848,7 +9993,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9860,7 +10005,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9873,7 +10018,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -9904,7 +10049,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9916,7 +10061,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9929,7 +10074,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -9972,7 +10117,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9984,7 +10129,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9997,7 +10142,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -10036,14 +10181,15 @@ type SaveResult struct {
 	// retried names a step or a wait that has had another outcome since the checked signal was asked for.
 	Retried string `protobuf:"bytes,8,opt,name=retried,proto3" json:"retried,omitempty"`
 	// used_up names the limit for which the job must be released before its next step.
-	UsedUp        string `protobuf:"bytes,9,opt,name=used_up,json=usedUp,proto3" json:"used_up,omitempty"`
+	UsedUp        string     `protobuf:"bytes,9,opt,name=used_up,json=usedUp,proto3" json:"used_up,omitempty"`
+	Grant         *StepGrant `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveResult) Reset() {
 	*x = SaveResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10055,7 +10201,7 @@ func (x *SaveResult) String() string {
 func (*SaveResult) ProtoMessage() {}
 
 func (x *SaveResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10068,7 +10214,7 @@ func (x *SaveResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
 func (*SaveResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SaveResult) GetCancelled() bool {
@@ -10134,6 +10280,13 @@ func (x *SaveResult) GetUsedUp() string {
 	return ""
 }
 
+func (x *SaveResult) GetGrant() *StepGrant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
 // ChildrenResult has the origins of the children before the first one that was refused.
 type ChildrenResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10146,7 +10299,7 @@ type ChildrenResult struct {
 
 func (x *ChildrenResult) Reset() {
 	*x = ChildrenResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10158,7 +10311,7 @@ func (x *ChildrenResult) String() string {
 func (*ChildrenResult) ProtoMessage() {}
 
 func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10171,7 +10324,7 @@ func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChildrenResult.ProtoReflect.Descriptor instead.
 func (*ChildrenResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ChildrenResult) GetJobs() []uint64 {
@@ -10206,7 +10359,7 @@ type SignalResult struct {
 
 func (x *SignalResult) Reset() {
 	*x = SignalResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10371,7 @@ func (x *SignalResult) String() string {
 func (*SignalResult) ProtoMessage() {}
 
 func (x *SignalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10384,7 @@ func (x *SignalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalResult.ProtoReflect.Descriptor instead.
 func (*SignalResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SignalResult) GetStored() bool {
@@ -10264,7 +10417,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10276,7 +10429,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10289,7 +10442,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -10312,7 +10465,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10324,7 +10477,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10337,7 +10490,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -10372,7 +10525,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10384,7 +10537,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10397,7 +10550,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -10429,7 +10582,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10441,7 +10594,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10454,7 +10607,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -10510,7 +10663,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10522,7 +10675,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10535,7 +10688,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -10596,7 +10749,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10608,7 +10761,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10621,7 +10774,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -10645,7 +10798,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10657,7 +10810,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10670,7 +10823,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -10710,7 +10863,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10722,7 +10875,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +10888,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -10754,7 +10907,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10766,7 +10919,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10779,7 +10932,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -10798,7 +10951,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10810,7 +10963,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10823,7 +10976,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -10895,7 +11048,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10907,7 +11060,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10920,7 +11073,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Job) GetId() uint64 {
@@ -11244,7 +11397,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11256,7 +11409,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11269,7 +11422,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Queue) GetName() string {
@@ -11322,7 +11475,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11334,7 +11487,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11347,7 +11500,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -11637,7 +11790,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\asession\x18\b \x01(\x04R\asession\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
-	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xcd\x03\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\x80\x04\n" +
 	"\x0fSaveCheckpoints\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -11653,8 +11806,19 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	" \x01(\v2\x1d.fairlane.log.v1.ForgetErrorsR\x06forget\x129\n" +
 	"\n" +
 	"check_path\x18\v \x01(\v2\x1a.fairlane.log.v1.CheckPathR\tcheckPath\x12\x17\n" +
-	"\abusy_ms\x18\f \x01(\x03R\x06busyMsB\a\n" +
-	"\x05_cost\"\x9f\x01\n" +
+	"\abusy_ms\x18\f \x01(\x03R\x06busyMs\x121\n" +
+	"\x05steps\x18\r \x01(\v2\x1b.fairlane.log.v1.StepCountsR\x05stepsB\a\n" +
+	"\x05_cost\"T\n" +
+	"\n" +
+	"StepCounts\x12\x12\n" +
+	"\x04paid\x18\x01 \x01(\rR\x04paid\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\rR\arunning\x12\x18\n" +
+	"\awaiting\x18\x03 \x01(\rR\awaiting\"}\n" +
+	"\tStepGrant\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
+	"\x05steps\x18\x02 \x01(\rR\x05steps\x12(\n" +
+	"\x10remaining_run_ms\x18\x03 \x01(\x03R\x0eremainingRunMs\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\tR\x05limit\"\x9f\x01\n" +
 	"\aNewWait\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -11877,7 +12041,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06_burstB\r\n" +
 	"\v_cost_burst\"#\n" +
 	"\vLimitQueues\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"\xca\x02\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xef\x02\n" +
 	"\rLimitSettings\x120\n" +
 	"\x03per\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.LimitPerH\x00R\x03per\x88\x01\x01\x127\n" +
 	"\anumbers\x18\x02 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\x12%\n" +
@@ -11885,11 +12049,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"maxPauseMs\x88\x01\x01\x12\x1e\n" +
 	"\bmax_cost\x18\x04 \x01(\x03H\x02R\amaxCost\x88\x01\x01\x12\x1e\n" +
 	"\bmax_keys\x18\x05 \x01(\x03H\x03R\amaxKeys\x88\x01\x01\x124\n" +
-	"\x06queues\x18\x06 \x01(\v2\x1c.fairlane.log.v1.LimitQueuesR\x06queuesB\x06\n" +
+	"\x06queues\x18\x06 \x01(\v2\x1c.fairlane.log.v1.LimitQueuesR\x06queues\x12\x19\n" +
+	"\x05steps\x18\a \x01(\bH\x04R\x05steps\x88\x01\x01B\x06\n" +
 	"\x04_perB\x0f\n" +
 	"\r_max_pause_msB\v\n" +
 	"\t_max_costB\v\n" +
-	"\t_max_keys\"3\n" +
+	"\t_max_keysB\b\n" +
+	"\x06_steps\"3\n" +
 	"\vLimitTarget\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\"\x90\x01\n" +
@@ -12216,7 +12382,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\x8e\x02\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"\xc0\x02\n" +
 	"\n" +
 	"SaveResult\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12\x16\n" +
@@ -12227,7 +12393,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\aresumed\x18\x06 \x01(\x04R\aresumed\x12\x18\n" +
 	"\adropped\x18\a \x01(\bR\adropped\x12\x18\n" +
 	"\aretried\x18\b \x01(\tR\aretried\x12\x17\n" +
-	"\aused_up\x18\t \x01(\tR\x06usedUp\"x\n" +
+	"\aused_up\x18\t \x01(\tR\x06usedUp\x120\n" +
+	"\x05grant\x18\n" +
+	" \x01(\v2\x1a.fairlane.log.v1.StepGrantR\x05grant\"x\n" +
 	"\x0eChildrenResult\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x122\n" +
 	"\arefusal\x18\x02 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x1e\n" +
@@ -12489,7 +12657,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
@@ -12525,110 +12693,112 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Suspension)(nil),       // 31: fairlane.log.v1.Suspension
 	(*AttemptCost)(nil),      // 32: fairlane.log.v1.AttemptCost
 	(*SaveCheckpoints)(nil),  // 33: fairlane.log.v1.SaveCheckpoints
-	(*NewWait)(nil),          // 34: fairlane.log.v1.NewWait
-	(*ForgetErrors)(nil),     // 35: fairlane.log.v1.ForgetErrors
-	(*CheckPath)(nil),        // 36: fairlane.log.v1.CheckPath
-	(*WaitStatus)(nil),       // 37: fairlane.log.v1.WaitStatus
-	(*NewCheckpoint)(nil),    // 38: fairlane.log.v1.NewCheckpoint
-	(*EnqueueChildren)(nil),  // 39: fairlane.log.v1.EnqueueChildren
-	(*NewChild)(nil),         // 40: fairlane.log.v1.NewChild
-	(*SignalJob)(nil),        // 41: fairlane.log.v1.SignalJob
-	(*Suspend)(nil),          // 42: fairlane.log.v1.Suspend
-	(*SealBatch)(nil),        // 43: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 44: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 45: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 46: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 47: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 48: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 49: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 50: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 51: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 52: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 53: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 54: fairlane.log.v1.Progress
-	(*Success)(nil),          // 55: fairlane.log.v1.Success
-	(*Failure)(nil),          // 56: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 57: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 58: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 59: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 60: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 61: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 62: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 63: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 64: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 65: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 66: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 67: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 68: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 69: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 70: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 71: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 72: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 73: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 74: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 75: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 76: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 77: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 78: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 79: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 80: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 81: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 82: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 83: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 84: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 85: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 86: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 87: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 88: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 89: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 90: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 91: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 92: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 93: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 94: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 95: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 96: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 97: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 98: fairlane.log.v1.Fire
-	(*Due)(nil),              // 99: fairlane.log.v1.Due
-	(*Secret)(nil),           // 100: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 101: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 102: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 103: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 104: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 105: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 106: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 107: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 108: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 109: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 110: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 111: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 112: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 113: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 114: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 115: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 116: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 117: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 118: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 119: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 120: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 121: fairlane.log.v1.RetryResult
-	(*SaveResult)(nil),       // 122: fairlane.log.v1.SaveResult
-	(*ChildrenResult)(nil),   // 123: fairlane.log.v1.ChildrenResult
-	(*SignalResult)(nil),     // 124: fairlane.log.v1.SignalResult
-	(*OutputResult)(nil),     // 125: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 126: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 127: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 128: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 129: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 130: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 131: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 132: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 133: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 134: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 135: fairlane.log.v1.Job
-	(*Queue)(nil),            // 136: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 137: fairlane.log.v1.Counts
+	(*StepCounts)(nil),       // 34: fairlane.log.v1.StepCounts
+	(*StepGrant)(nil),        // 35: fairlane.log.v1.StepGrant
+	(*NewWait)(nil),          // 36: fairlane.log.v1.NewWait
+	(*ForgetErrors)(nil),     // 37: fairlane.log.v1.ForgetErrors
+	(*CheckPath)(nil),        // 38: fairlane.log.v1.CheckPath
+	(*WaitStatus)(nil),       // 39: fairlane.log.v1.WaitStatus
+	(*NewCheckpoint)(nil),    // 40: fairlane.log.v1.NewCheckpoint
+	(*EnqueueChildren)(nil),  // 41: fairlane.log.v1.EnqueueChildren
+	(*NewChild)(nil),         // 42: fairlane.log.v1.NewChild
+	(*SignalJob)(nil),        // 43: fairlane.log.v1.SignalJob
+	(*Suspend)(nil),          // 44: fairlane.log.v1.Suspend
+	(*SealBatch)(nil),        // 45: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 46: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 47: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 48: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 49: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 50: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 51: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 52: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 53: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 54: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 55: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 56: fairlane.log.v1.Progress
+	(*Success)(nil),          // 57: fairlane.log.v1.Success
+	(*Failure)(nil),          // 58: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 59: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 60: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 61: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 62: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 63: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 64: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 65: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 66: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 67: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 68: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 69: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 70: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 71: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 72: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 73: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 74: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 75: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 76: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 77: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 78: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 79: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 80: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 81: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 82: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 83: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 84: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 85: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 86: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 87: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 88: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 89: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 90: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 91: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 92: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 93: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 94: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 95: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 96: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 97: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 98: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 99: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 100: fairlane.log.v1.Fire
+	(*Due)(nil),              // 101: fairlane.log.v1.Due
+	(*Secret)(nil),           // 102: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 103: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 104: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 105: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 106: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 107: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 108: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 109: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 110: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 111: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 112: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 113: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 114: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 115: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 116: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 117: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 118: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 119: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 120: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 121: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 122: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 123: fairlane.log.v1.RetryResult
+	(*SaveResult)(nil),       // 124: fairlane.log.v1.SaveResult
+	(*ChildrenResult)(nil),   // 125: fairlane.log.v1.ChildrenResult
+	(*SignalResult)(nil),     // 126: fairlane.log.v1.SignalResult
+	(*OutputResult)(nil),     // 127: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 128: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 129: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 130: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 131: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 132: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 133: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 134: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 135: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 136: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 137: fairlane.log.v1.Job
+	(*Queue)(nil),            // 138: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 139: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	19,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -12637,48 +12807,48 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	23,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	24,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	25,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	47,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	48,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	49,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	50,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	59,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	60,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	61,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	82,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	83,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	85,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	86,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	108, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	52,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	68,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	69,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	92,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	93,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	94,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	95,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	96,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	97,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	98,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	87,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	88,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	89,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	103, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	104, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	105, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	107, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	80,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	76,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	77,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	78,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	79,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	64,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	65,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	66,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	67,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	43,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	49,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	50,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	51,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	52,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	61,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	62,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	63,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	84,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	85,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	87,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	88,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	110, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	54,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	70,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	71,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	94,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	95,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	96,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	97,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	98,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	99,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	100, // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	89,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	90,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	91,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	105, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	106, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	107, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	109, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	82,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	78,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	79,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	80,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	81,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	66,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	67,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	68,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	69,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	45,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
 	33,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
-	39,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
-	41,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
+	41,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
+	43,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
 	21,  // 48: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 49: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	1,   // 50: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
@@ -12688,130 +12858,132 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	31,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
 	32,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
 	30,  // 56: fairlane.log.v1.Resume.replay:type_name -> fairlane.log.v1.Replay
-	38,  // 57: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
-	34,  // 58: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
-	35,  // 59: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
-	36,  // 60: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
-	3,   // 61: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
-	40,  // 62: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
-	45,  // 63: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
-	26,  // 64: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	44,  // 65: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	46,  // 66: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	45,  // 67: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	55,  // 68: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	56,  // 69: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	57,  // 70: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	42,  // 71: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
-	58,  // 72: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	51,  // 73: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	53,  // 74: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	54,  // 75: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	62,  // 76: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	63,  // 77: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	63,  // 78: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	4,   // 79: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	26,  // 80: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	71,  // 81: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	71,  // 82: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	5,   // 83: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	72,  // 84: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	73,  // 85: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	74,  // 86: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	75,  // 87: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	75,  // 88: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	75,  // 89: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	75,  // 90: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	81,  // 91: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	70,  // 92: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	4,   // 93: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	26,  // 94: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	9,   // 95: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	84,  // 96: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	9,   // 97: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	6,   // 98: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	7,   // 99: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	45,  // 100: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	90,  // 101: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	91,  // 102: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	91,  // 103: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	99,  // 104: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	8,   // 105: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	100, // 106: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	102, // 107: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	101, // 108: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	100, // 109: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	106, // 110: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	111, // 111: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	110, // 112: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	112, // 113: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	113, // 114: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	115, // 115: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	116, // 116: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	117, // 117: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	118, // 118: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	119, // 119: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	121, // 120: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	132, // 121: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	133, // 122: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	134, // 123: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	125, // 124: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	127, // 125: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	129, // 126: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	130, // 127: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	131, // 128: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	81,  // 129: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	74,  // 130: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	120, // 131: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	122, // 132: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
-	123, // 133: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
-	124, // 134: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
-	10,  // 135: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	111, // 136: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	21,  // 137: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	114, // 138: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	110, // 139: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	110, // 140: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 141: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	135, // 142: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	12,  // 143: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	110, // 144: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 145: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	115, // 146: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	12,  // 147: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	15,  // 148: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	15,  // 149: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	37,  // 150: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
-	110, // 151: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 152: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
-	126, // 153: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	12,  // 154: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	110, // 155: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	128, // 156: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	15,  // 157: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	110, // 158: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	13,  // 159: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	14,  // 160: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	101, // 161: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	136, // 162: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	84,  // 163: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	15,  // 164: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	44,  // 165: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	26,  // 166: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	54,  // 167: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	17,  // 168: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	16,  // 169: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	46,  // 170: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	27,  // 171: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	28,  // 172: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
-	29,  // 173: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
-	70,  // 174: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	137, // 175: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	176, // [176:176] is the sub-list for method output_type
-	176, // [176:176] is the sub-list for method input_type
-	176, // [176:176] is the sub-list for extension type_name
-	176, // [176:176] is the sub-list for extension extendee
-	0,   // [0:176] is the sub-list for field type_name
+	40,  // 57: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
+	36,  // 58: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
+	37,  // 59: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
+	38,  // 60: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
+	34,  // 61: fairlane.log.v1.SaveCheckpoints.steps:type_name -> fairlane.log.v1.StepCounts
+	3,   // 62: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
+	42,  // 63: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
+	47,  // 64: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
+	26,  // 65: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	46,  // 66: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	48,  // 67: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	47,  // 68: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	57,  // 69: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	58,  // 70: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	59,  // 71: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	44,  // 72: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
+	60,  // 73: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	53,  // 74: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	55,  // 75: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	56,  // 76: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	64,  // 77: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	65,  // 78: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	65,  // 79: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	4,   // 80: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	26,  // 81: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	73,  // 82: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	73,  // 83: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	5,   // 84: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	74,  // 85: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	75,  // 86: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	76,  // 87: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	77,  // 88: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	77,  // 89: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	77,  // 90: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	77,  // 91: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	83,  // 92: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	72,  // 93: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	4,   // 94: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	26,  // 95: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	9,   // 96: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	86,  // 97: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	9,   // 98: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	6,   // 99: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	7,   // 100: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	47,  // 101: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	92,  // 102: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	93,  // 103: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	93,  // 104: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	101, // 105: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	8,   // 106: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	102, // 107: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	104, // 108: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	103, // 109: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	102, // 110: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	108, // 111: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	113, // 112: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	112, // 113: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	114, // 114: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	115, // 115: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	117, // 116: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	118, // 117: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	119, // 118: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	120, // 119: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	121, // 120: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	123, // 121: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	134, // 122: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	135, // 123: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	136, // 124: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	127, // 125: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	129, // 126: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	131, // 127: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	132, // 128: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	133, // 129: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	83,  // 130: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	76,  // 131: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	122, // 132: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	124, // 133: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
+	125, // 134: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
+	126, // 135: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
+	10,  // 136: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	113, // 137: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	21,  // 138: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	116, // 139: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	112, // 140: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	112, // 141: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 142: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	137, // 143: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	12,  // 144: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	112, // 145: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 146: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	117, // 147: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	12,  // 148: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	15,  // 149: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	15,  // 150: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	39,  // 151: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
+	35,  // 152: fairlane.log.v1.SaveResult.grant:type_name -> fairlane.log.v1.StepGrant
+	112, // 153: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 154: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
+	128, // 155: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	12,  // 156: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	112, // 157: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	130, // 158: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	15,  // 159: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	112, // 160: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	13,  // 161: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	14,  // 162: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	103, // 163: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	138, // 164: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	86,  // 165: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	15,  // 166: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	46,  // 167: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	26,  // 168: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	56,  // 169: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	17,  // 170: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	16,  // 171: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	48,  // 172: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	27,  // 173: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	28,  // 174: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	29,  // 175: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
+	72,  // 176: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	139, // 177: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	178, // [178:178] is the sub-list for method output_type
+	178, // [178:178] is the sub-list for method input_type
+	178, // [178:178] is the sub-list for extension type_name
+	178, // [178:178] is the sub-list for extension extendee
+	0,   // [0:178] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -12869,25 +13041,25 @@ func file_fairlane_log_v1_batch_proto_init() {
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[32].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[34].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 		(*Finish_Suspend)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[38].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[45].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[52].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[54].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[56].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[63].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[64].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[65].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[66].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[72].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[91].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[68].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[74].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[93].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -12917,7 +13089,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      18,
-			NumMessages:   120,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1475,7 +1475,9 @@ type Charges struct {
 	// milli_slots that the job displaces, which multiply its run time; 0: one slot. Since rules 10.
 	MilliSlots int64 `protobuf:"varint,8,opt,name=milli_slots,json=milliSlots,proto3" json:"milli_slots,omitempty"`
 	// any charges run time to the line "*" too, if line is a queue that the claim reached through it. Since rules 10.
-	Any           *Charges `protobuf:"bytes,9,opt,name=any,proto3" json:"any,omitempty"`
+	Any *Charges `protobuf:"bytes,9,opt,name=any,proto3" json:"any,omitempty"`
+	// meter is unset while the claim has paid exactly one start and its costs. Since rules 10.
+	Meter         *Meter `protobuf:"bytes,10,opt,name=meter,proto3" json:"meter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1575,218 @@ func (x *Charges) GetAny() *Charges {
 	return nil
 }
 
+func (x *Charges) GetMeter() *Meter {
+	if x != nil {
+		return x.Meter
+	}
+	return nil
+}
+
+// Meter follows the costs and steps of a claim with limits.
+type Meter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// limits are in the order of Charges.costs.
+	Limits []*MeteredLimit `protobuf:"bytes,1,rep,name=limits,proto3" json:"limits,omitempty"`
+	// reported is the attempt's cost so far, and priced the part of it up to the last paid step.
+	Reported *int64 `protobuf:"varint,2,opt,name=reported,proto3,oneof" json:"reported,omitempty"`
+	Priced   int64  `protobuf:"varint,3,opt,name=priced,proto3" json:"priced,omitempty"`
+	// price is the expected cost of the next step.
+	Price int64 `protobuf:"varint,4,opt,name=price,proto3" json:"price,omitempty"`
+	// steps are those of the request with the highest sequence.
+	Steps    *StepCounts `protobuf:"bytes,5,opt,name=steps,proto3" json:"steps,omitempty"`
+	Sequence uint64      `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// wanted is how many permits the claim needs from each limit that applies to steps.
+	Wanted int64 `protobuf:"varint,7,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	// waits_at is 1 + the position, among the job's gates, of the one where it waits for a permit; 0: none.
+	WaitsAt uint32 `protobuf:"varint,8,opt,name=waits_at,json=waitsAt,proto3" json:"waits_at,omitempty"`
+	// run_left_ms is what is left of max_run while a step waits. The claim then has no run_ends_ms.
+	RunLeftMs     int64  `protobuf:"varint,9,opt,name=run_left_ms,json=runLeftMs,proto3" json:"run_left_ms,omitempty"`
+	Revision      uint64 `protobuf:"varint,10,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Meter) Reset() {
+	*x = Meter{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Meter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Meter) ProtoMessage() {}
+
+func (x *Meter) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Meter.ProtoReflect.Descriptor instead.
+func (*Meter) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Meter) GetLimits() []*MeteredLimit {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *Meter) GetReported() int64 {
+	if x != nil && x.Reported != nil {
+		return *x.Reported
+	}
+	return 0
+}
+
+func (x *Meter) GetPriced() int64 {
+	if x != nil {
+		return x.Priced
+	}
+	return 0
+}
+
+func (x *Meter) GetPrice() int64 {
+	if x != nil {
+		return x.Price
+	}
+	return 0
+}
+
+func (x *Meter) GetSteps() *StepCounts {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Meter) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Meter) GetWanted() int64 {
+	if x != nil {
+		return x.Wanted
+	}
+	return 0
+}
+
+func (x *Meter) GetWaitsAt() uint32 {
+	if x != nil {
+		return x.WaitsAt
+	}
+	return 0
+}
+
+func (x *Meter) GetRunLeftMs() int64 {
+	if x != nil {
+		return x.RunLeftMs
+	}
+	return 0
+}
+
+func (x *Meter) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type MeteredLimit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// steps is the limit's setting at the claim's latest request.
+	Steps bool `protobuf:"varint,1,opt,name=steps,proto3" json:"steps,omitempty"`
+	// requests are paid steps. The claim's start covers the first.
+	Requests int64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
+	// permits are steps that may run, and that the buckets have paid for in advance.
+	Permits int64 `protobuf:"varint,3,opt,name=permits,proto3" json:"permits,omitempty"`
+	// estimate stays reserved while the claim lives, unless steps is true.
+	Estimate int64 `protobuf:"varint,4,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	// advance is what the cost bucket has paid beyond Charges.costs.
+	Advance       int64 `protobuf:"varint,5,opt,name=advance,proto3" json:"advance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeteredLimit) Reset() {
+	*x = MeteredLimit{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeteredLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeteredLimit) ProtoMessage() {}
+
+func (x *MeteredLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeteredLimit.ProtoReflect.Descriptor instead.
+func (*MeteredLimit) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *MeteredLimit) GetSteps() bool {
+	if x != nil {
+		return x.Steps
+	}
+	return false
+}
+
+func (x *MeteredLimit) GetRequests() int64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *MeteredLimit) GetPermits() int64 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *MeteredLimit) GetEstimate() int64 {
+	if x != nil {
+		return x.Estimate
+	}
+	return 0
+}
+
+func (x *MeteredLimit) GetAdvance() int64 {
+	if x != nil {
+		return x.Advance
+	}
+	return 0
+}
+
 type SessionRecord struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1605,7 +1819,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1831,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1844,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SessionRecord) GetId() uint64 {
@@ -1785,7 +1999,7 @@ type AnswerRecord struct {
 
 func (x *AnswerRecord) Reset() {
 	*x = AnswerRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +2011,7 @@ func (x *AnswerRecord) String() string {
 func (*AnswerRecord) ProtoMessage() {}
 
 func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +2024,7 @@ func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerRecord.ProtoReflect.Descriptor instead.
 func (*AnswerRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AnswerRecord) GetSession() uint64 {
@@ -1859,7 +2073,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +2085,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +2098,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *KeyRecord) GetUser() string {
@@ -1949,7 +2163,7 @@ type TurnRecord struct {
 
 func (x *TurnRecord) Reset() {
 	*x = TurnRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1961,7 +2175,7 @@ func (x *TurnRecord) String() string {
 func (*TurnRecord) ProtoMessage() {}
 
 func (x *TurnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1974,7 +2188,7 @@ func (x *TurnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRecord.ProtoReflect.Descriptor instead.
 func (*TurnRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TurnRecord) GetUser() string {
@@ -2017,7 +2231,7 @@ type KeptTurn struct {
 
 func (x *KeptTurn) Reset() {
 	*x = KeptTurn{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2243,7 @@ func (x *KeptTurn) String() string {
 func (*KeptTurn) ProtoMessage() {}
 
 func (x *KeptTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2256,7 @@ func (x *KeptTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptTurn.ProtoReflect.Descriptor instead.
 func (*KeptTurn) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *KeptTurn) GetJob() uint64 {
@@ -2079,7 +2293,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2305,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2318,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UserRecord) GetName() string {
@@ -2140,7 +2354,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +2366,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2379,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -2210,7 +2424,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2436,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2449,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -2370,7 +2584,7 @@ type DecisionRecord struct {
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2382,7 +2596,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2395,7 +2609,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -2580,7 +2794,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2806,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2819,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -2667,7 +2881,7 @@ type ScheduleRecord struct {
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2893,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2906,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -2834,7 +3048,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +3060,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +3073,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2940,7 +3154,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3166,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3179,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -3027,7 +3241,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3253,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3266,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -3162,7 +3376,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3388,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3401,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -3247,7 +3461,7 @@ type BypassRecord struct {
 
 func (x *BypassRecord) Reset() {
 	*x = BypassRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3473,7 @@ func (x *BypassRecord) String() string {
 func (*BypassRecord) ProtoMessage() {}
 
 func (x *BypassRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3486,7 @@ func (x *BypassRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
 func (*BypassRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BypassRecord) GetJob() uint64 {
@@ -3327,7 +3541,7 @@ type TrackRecord struct {
 
 func (x *TrackRecord) Reset() {
 	*x = TrackRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3553,7 @@ func (x *TrackRecord) String() string {
 func (*TrackRecord) ProtoMessage() {}
 
 func (x *TrackRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3566,7 @@ func (x *TrackRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
 func (*TrackRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TrackRecord) GetSession() uint64 {
@@ -3435,7 +3649,7 @@ type UserSettingsRecord struct {
 
 func (x *UserSettingsRecord) Reset() {
 	*x = UserSettingsRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3661,7 @@ func (x *UserSettingsRecord) String() string {
 func (*UserSettingsRecord) ProtoMessage() {}
 
 func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3674,7 @@ func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
 func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UserSettingsRecord) GetName() string {
@@ -3489,7 +3703,7 @@ type LimitRecord struct {
 
 func (x *LimitRecord) Reset() {
 	*x = LimitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3501,7 +3715,7 @@ func (x *LimitRecord) String() string {
 func (*LimitRecord) ProtoMessage() {}
 
 func (x *LimitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3514,7 +3728,7 @@ func (x *LimitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitRecord.ProtoReflect.Descriptor instead.
 func (*LimitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LimitRecord) GetName() string {
@@ -3549,7 +3763,7 @@ type OverrideRecord struct {
 
 func (x *OverrideRecord) Reset() {
 	*x = OverrideRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3775,7 @@ func (x *OverrideRecord) String() string {
 func (*OverrideRecord) ProtoMessage() {}
 
 func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3788,7 @@ func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRecord.ProtoReflect.Descriptor instead.
 func (*OverrideRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *OverrideRecord) GetLimit() string {
@@ -3623,15 +3837,20 @@ type GateRecord struct {
 	// taken_ms is when a job last started under the whole limit. Since rules 9.
 	TakenMs int64 `protobuf:"varint,14,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
 	// paused_by set the current pause, as Command.by, for the job paused_by_job or 0. Since rules 9.
-	PausedBy      string `protobuf:"bytes,15,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
-	PausedByJob   uint64 `protobuf:"varint,16,opt,name=paused_by_job,json=pausedByJob,proto3" json:"paused_by_job,omitempty"`
+	PausedBy    string `protobuf:"bytes,15,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
+	PausedByJob uint64 `protobuf:"varint,16,opt,name=paused_by_job,json=pausedByJob,proto3" json:"paused_by_job,omitempty"`
+	// steps_due_ms is when the first waiting step can go, or last could. steps_queue had the latest
+	// step. steps_passed: a job has since started out of turn. Since rules 10.
+	StepsDueMs    int64  `protobuf:"varint,30,opt,name=steps_due_ms,json=stepsDueMs,proto3" json:"steps_due_ms,omitempty"`
+	StepsQueue    string `protobuf:"bytes,31,opt,name=steps_queue,json=stepsQueue,proto3" json:"steps_queue,omitempty"`
+	StepsPassed   bool   `protobuf:"varint,32,opt,name=steps_passed,json=stepsPassed,proto3" json:"steps_passed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GateRecord) Reset() {
 	*x = GateRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3862,7 @@ func (x *GateRecord) String() string {
 func (*GateRecord) ProtoMessage() {}
 
 func (x *GateRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3875,7 @@ func (x *GateRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GateRecord.ProtoReflect.Descriptor instead.
 func (*GateRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GateRecord) GetLimit() string {
@@ -3771,6 +3990,27 @@ func (x *GateRecord) GetPausedByJob() uint64 {
 	return 0
 }
 
+func (x *GateRecord) GetStepsDueMs() int64 {
+	if x != nil {
+		return x.StepsDueMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetStepsQueue() string {
+	if x != nil {
+		return x.StepsQueue
+	}
+	return ""
+}
+
+func (x *GateRecord) GetStepsPassed() bool {
+	if x != nil {
+		return x.StepsPassed
+	}
+	return false
+}
+
 // BucketRecord holds units + fraction / period_ms.
 type BucketRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3785,7 +4025,7 @@ type BucketRecord struct {
 
 func (x *BucketRecord) Reset() {
 	*x = BucketRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +4037,7 @@ func (x *BucketRecord) String() string {
 func (*BucketRecord) ProtoMessage() {}
 
 func (x *BucketRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +4050,7 @@ func (x *BucketRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
 func (*BucketRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BucketRecord) GetAmount() int64 {
@@ -3862,7 +4102,7 @@ type LineRecord struct {
 
 func (x *LineRecord) Reset() {
 	*x = LineRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4114,7 @@ func (x *LineRecord) String() string {
 func (*LineRecord) ProtoMessage() {}
 
 func (x *LineRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +4127,7 @@ func (x *LineRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
 func (*LineRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LineRecord) GetLine() string {
@@ -3937,7 +4177,7 @@ type AccountRecord struct {
 
 func (x *AccountRecord) Reset() {
 	*x = AccountRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3949,7 +4189,7 @@ func (x *AccountRecord) String() string {
 func (*AccountRecord) ProtoMessage() {}
 
 func (x *AccountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3962,7 +4202,7 @@ func (x *AccountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
 func (*AccountRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AccountRecord) GetUser() string {
@@ -4051,7 +4291,7 @@ type WarmRecord struct {
 
 func (x *WarmRecord) Reset() {
 	*x = WarmRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4063,7 +4303,7 @@ func (x *WarmRecord) String() string {
 func (*WarmRecord) ProtoMessage() {}
 
 func (x *WarmRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4076,7 +4316,7 @@ func (x *WarmRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
 func (*WarmRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WarmRecord) GetSession() uint64 {
@@ -4119,7 +4359,7 @@ type OvertakenRecord struct {
 
 func (x *OvertakenRecord) Reset() {
 	*x = OvertakenRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4371,7 @@ func (x *OvertakenRecord) String() string {
 func (*OvertakenRecord) ProtoMessage() {}
 
 func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4384,7 @@ func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OvertakenRecord.ProtoReflect.Descriptor instead.
 func (*OvertakenRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OvertakenRecord) GetJob() uint64 {
@@ -4188,7 +4428,7 @@ type LimitHoldRecord struct {
 
 func (x *LimitHoldRecord) Reset() {
 	*x = LimitHoldRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4440,7 @@ func (x *LimitHoldRecord) String() string {
 func (*LimitHoldRecord) ProtoMessage() {}
 
 func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4453,7 @@ func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitHoldRecord.ProtoReflect.Descriptor instead.
 func (*LimitHoldRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LimitHoldRecord) GetLimit() string {
@@ -4314,7 +4554,7 @@ type EdgeRecord struct {
 
 func (x *EdgeRecord) Reset() {
 	*x = EdgeRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4566,7 @@ func (x *EdgeRecord) String() string {
 func (*EdgeRecord) ProtoMessage() {}
 
 func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4579,7 @@ func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
 func (*EdgeRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EdgeRecord) GetPrerequisite() uint64 {
@@ -4390,7 +4630,7 @@ type FollowUpRecord struct {
 
 func (x *FollowUpRecord) Reset() {
 	*x = FollowUpRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4642,7 @@ func (x *FollowUpRecord) String() string {
 func (*FollowUpRecord) ProtoMessage() {}
 
 func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4655,7 @@ func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
 func (*FollowUpRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FollowUpRecord) GetNumber() uint64 {
@@ -4490,7 +4730,7 @@ type VisitRecord struct {
 
 func (x *VisitRecord) Reset() {
 	*x = VisitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4742,7 @@ func (x *VisitRecord) String() string {
 func (*VisitRecord) ProtoMessage() {}
 
 func (x *VisitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,7 +4755,7 @@ func (x *VisitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitRecord.ProtoReflect.Descriptor instead.
 func (*VisitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VisitRecord) GetNumber() uint64 {
@@ -4630,7 +4870,7 @@ type RepairRecord struct {
 
 func (x *RepairRecord) Reset() {
 	*x = RepairRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +4882,7 @@ func (x *RepairRecord) String() string {
 func (*RepairRecord) ProtoMessage() {}
 
 func (x *RepairRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +4895,7 @@ func (x *RepairRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRecord.ProtoReflect.Descriptor instead.
 func (*RepairRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RepairRecord) GetNumber() uint64 {
@@ -4731,7 +4971,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4743,7 +4983,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4756,7 +4996,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CheckpointRecord) GetOwner() uint64 {
@@ -4944,7 +5184,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5196,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5209,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -5073,7 +5313,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\x12\x17\n" +
 	"\aends_ms\x18\x06 \x01(\x03R\x06endsMs\x12\x1e\n" +
 	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\x122\n" +
-	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xa1\x02\n" +
+	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xcf\x02\n" +
 	"\aCharges\x12\x14\n" +
 	"\x05costs\x18\x01 \x03(\x03R\x05costs\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\tR\x04line\x12\x1d\n" +
@@ -5086,7 +5326,28 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\x12\x1f\n" +
 	"\vmilli_slots\x18\b \x01(\x03R\n" +
 	"milliSlots\x12*\n" +
-	"\x03any\x18\t \x01(\v2\x18.fairlane.log.v1.ChargesR\x03any\"\x82\x04\n" +
+	"\x03any\x18\t \x01(\v2\x18.fairlane.log.v1.ChargesR\x03any\x12,\n" +
+	"\x05meter\x18\n" +
+	" \x01(\v2\x16.fairlane.log.v1.MeterR\x05meter\"\xd8\x02\n" +
+	"\x05Meter\x125\n" +
+	"\x06limits\x18\x01 \x03(\v2\x1d.fairlane.log.v1.MeteredLimitR\x06limits\x12\x1f\n" +
+	"\breported\x18\x02 \x01(\x03H\x00R\breported\x88\x01\x01\x12\x16\n" +
+	"\x06priced\x18\x03 \x01(\x03R\x06priced\x12\x14\n" +
+	"\x05price\x18\x04 \x01(\x03R\x05price\x121\n" +
+	"\x05steps\x18\x05 \x01(\v2\x1b.fairlane.log.v1.StepCountsR\x05steps\x12\x1a\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequence\x12\x16\n" +
+	"\x06wanted\x18\a \x01(\x03R\x06wanted\x12\x19\n" +
+	"\bwaits_at\x18\b \x01(\rR\awaitsAt\x12\x1e\n" +
+	"\vrun_left_ms\x18\t \x01(\x03R\trunLeftMs\x12\x1a\n" +
+	"\brevision\x18\n" +
+	" \x01(\x04R\brevisionB\v\n" +
+	"\t_reported\"\x90\x01\n" +
+	"\fMeteredLimit\x12\x14\n" +
+	"\x05steps\x18\x01 \x01(\bR\x05steps\x12\x1a\n" +
+	"\brequests\x18\x02 \x01(\x03R\brequests\x12\x18\n" +
+	"\apermits\x18\x03 \x01(\x03R\apermits\x12\x1a\n" +
+	"\bestimate\x18\x04 \x01(\x03R\bestimate\x12\x18\n" +
+	"\aadvance\x18\x05 \x01(\x03R\aadvance\"\x82\x04\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -5281,7 +5542,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xa4\x04\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\x8a\x05\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -5303,7 +5564,12 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"total_cost\x18\r \x01(\x03R\ttotalCost\x12\x19\n" +
 	"\btaken_ms\x18\x0e \x01(\x03R\atakenMs\x12\x1b\n" +
 	"\tpaused_by\x18\x0f \x01(\tR\bpausedBy\x12\"\n" +
-	"\rpaused_by_job\x18\x10 \x01(\x04R\vpausedByJob\"\x8b\x01\n" +
+	"\rpaused_by_job\x18\x10 \x01(\x04R\vpausedByJob\x12 \n" +
+	"\fsteps_due_ms\x18\x1e \x01(\x03R\n" +
+	"stepsDueMs\x12\x1f\n" +
+	"\vsteps_queue\x18\x1f \x01(\tR\n" +
+	"stepsQueue\x12!\n" +
+	"\fsteps_passed\x18  \x01(\bR\vstepsPassed\"\x8b\x01\n" +
 	"\fBucketRecord\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
@@ -5536,7 +5802,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -5555,64 +5821,67 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*AttemptError)(nil),       // 14: fairlane.log.v1.AttemptError
 	(*ClaimRecord)(nil),        // 15: fairlane.log.v1.ClaimRecord
 	(*Charges)(nil),            // 16: fairlane.log.v1.Charges
-	(*SessionRecord)(nil),      // 17: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),       // 18: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),          // 19: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),         // 20: fairlane.log.v1.TurnRecord
-	(*KeptTurn)(nil),           // 21: fairlane.log.v1.KeptTurn
-	(*UserRecord)(nil),         // 22: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 23: fairlane.log.v1.Steps
-	(*Step)(nil),               // 24: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 25: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 26: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 27: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 28: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 29: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 30: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 31: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 32: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 33: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 34: fairlane.log.v1.UserSettingsRecord
-	(*LimitRecord)(nil),        // 35: fairlane.log.v1.LimitRecord
-	(*OverrideRecord)(nil),     // 36: fairlane.log.v1.OverrideRecord
-	(*GateRecord)(nil),         // 37: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 38: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 39: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 40: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 41: fairlane.log.v1.WarmRecord
-	(*OvertakenRecord)(nil),    // 42: fairlane.log.v1.OvertakenRecord
-	(*LimitHoldRecord)(nil),    // 43: fairlane.log.v1.LimitHoldRecord
-	(*EdgeRecord)(nil),         // 44: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 45: fairlane.log.v1.FollowUpRecord
-	(*VisitRecord)(nil),        // 46: fairlane.log.v1.VisitRecord
-	(*RepairRecord)(nil),       // 47: fairlane.log.v1.RepairRecord
-	(*CheckpointRecord)(nil),   // 48: fairlane.log.v1.CheckpointRecord
-	(*EndRecord)(nil),          // 49: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 50: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 51: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 52: fairlane.log.v1.State
-	(*Job)(nil),                // 53: fairlane.log.v1.Job
-	(*Lane)(nil),               // 54: fairlane.log.v1.Lane
-	(*Result)(nil),             // 55: fairlane.log.v1.Result
-	(Reason)(0),                // 56: fairlane.log.v1.Reason
-	(Mode)(0),                  // 57: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 58: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 59: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 60: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 61: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 62: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 63: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 64: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 65: fairlane.log.v1.LimitNumbers
-	(CheckpointType)(0),        // 66: fairlane.log.v1.CheckpointType
+	(*Meter)(nil),              // 17: fairlane.log.v1.Meter
+	(*MeteredLimit)(nil),       // 18: fairlane.log.v1.MeteredLimit
+	(*SessionRecord)(nil),      // 19: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 20: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 21: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 22: fairlane.log.v1.TurnRecord
+	(*KeptTurn)(nil),           // 23: fairlane.log.v1.KeptTurn
+	(*UserRecord)(nil),         // 24: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 25: fairlane.log.v1.Steps
+	(*Step)(nil),               // 26: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 27: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 28: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 29: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 30: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 31: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 32: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 33: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 34: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 35: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 36: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 37: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 38: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 39: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 40: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 41: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 42: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 43: fairlane.log.v1.WarmRecord
+	(*OvertakenRecord)(nil),    // 44: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 45: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 46: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 47: fairlane.log.v1.FollowUpRecord
+	(*VisitRecord)(nil),        // 48: fairlane.log.v1.VisitRecord
+	(*RepairRecord)(nil),       // 49: fairlane.log.v1.RepairRecord
+	(*CheckpointRecord)(nil),   // 50: fairlane.log.v1.CheckpointRecord
+	(*EndRecord)(nil),          // 51: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 52: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 53: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 54: fairlane.log.v1.State
+	(*Job)(nil),                // 55: fairlane.log.v1.Job
+	(*StepCounts)(nil),         // 56: fairlane.log.v1.StepCounts
+	(*Lane)(nil),               // 57: fairlane.log.v1.Lane
+	(*Result)(nil),             // 58: fairlane.log.v1.Result
+	(Reason)(0),                // 59: fairlane.log.v1.Reason
+	(Mode)(0),                  // 60: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 61: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 62: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 63: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 64: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 65: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 66: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 67: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 68: fairlane.log.v1.LimitNumbers
+	(CheckpointType)(0),        // 69: fairlane.log.v1.CheckpointType
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	50, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	52, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
 	7,  // 1: fairlane.log.v1.HeaderRecord.key_offsets:type_name -> fairlane.log.v1.KeyOffset
-	51, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	53, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	9,  // 3: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	52, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	53, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	54, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	55, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	10, // 6: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	11, // 7: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	11, // 8: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
@@ -5620,43 +5889,46 @@ var file_fairlane_log_v1_record_proto_depIdxs = []int32{
 	14, // 10: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
 	16, // 11: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
 	16, // 12: fairlane.log.v1.Charges.any:type_name -> fairlane.log.v1.Charges
-	54, // 13: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	55, // 14: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	21, // 15: fairlane.log.v1.TurnRecord.kept:type_name -> fairlane.log.v1.KeptTurn
-	24, // 16: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 17: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	56, // 18: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
-	57, // 19: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	1,  // 20: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	58, // 21: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	28, // 22: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	52, // 23: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	59, // 24: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	2,  // 25: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	3,  // 26: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	60, // 27: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	61, // 28: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	62, // 29: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	63, // 30: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	64, // 31: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	64, // 32: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	65, // 33: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	64, // 34: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	38, // 35: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	38, // 36: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	52, // 37: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
-	52, // 38: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
-	4,  // 39: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
-	52, // 40: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
-	52, // 41: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
-	5,  // 42: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
-	60, // 43: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	66, // 44: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	17, // 13: fairlane.log.v1.Charges.meter:type_name -> fairlane.log.v1.Meter
+	18, // 14: fairlane.log.v1.Meter.limits:type_name -> fairlane.log.v1.MeteredLimit
+	56, // 15: fairlane.log.v1.Meter.steps:type_name -> fairlane.log.v1.StepCounts
+	57, // 16: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	58, // 17: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	23, // 18: fairlane.log.v1.TurnRecord.kept:type_name -> fairlane.log.v1.KeptTurn
+	26, // 19: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 20: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	59, // 21: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	60, // 22: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 23: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	61, // 24: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	30, // 25: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	54, // 26: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	62, // 27: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 28: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 29: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	63, // 30: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	64, // 31: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	65, // 32: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	66, // 33: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	67, // 34: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	67, // 35: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	68, // 36: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	67, // 37: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	40, // 38: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	40, // 39: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	54, // 40: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	54, // 41: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	4,  // 42: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
+	54, // 43: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	54, // 44: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	5,  // 45: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
+	63, // 46: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	69, // 47: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -5665,14 +5937,15 @@ func file_fairlane_log_v1_record_proto_init() {
 		return
 	}
 	file_fairlane_log_v1_batch_proto_init()
-	file_fairlane_log_v1_record_proto_msgTypes[18].OneofWrappers = []any{}
+	file_fairlane_log_v1_record_proto_msgTypes[11].OneofWrappers = []any{}
+	file_fairlane_log_v1_record_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   44,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

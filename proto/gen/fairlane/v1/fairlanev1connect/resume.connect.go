@@ -36,6 +36,9 @@ const (
 	// ResumeServiceSaveCheckpointsProcedure is the fully-qualified name of the ResumeService's
 	// SaveCheckpoints RPC.
 	ResumeServiceSaveCheckpointsProcedure = "/fairlane.v1.ResumeService/SaveCheckpoints"
+	// ResumeServiceAwaitStepsProcedure is the fully-qualified name of the ResumeService's AwaitSteps
+	// RPC.
+	ResumeServiceAwaitStepsProcedure = "/fairlane.v1.ResumeService/AwaitSteps"
 	// ResumeServiceEnqueueChildrenProcedure is the fully-qualified name of the ResumeService's
 	// EnqueueChildren RPC.
 	ResumeServiceEnqueueChildrenProcedure = "/fairlane.v1.ResumeService/EnqueueChildren"
@@ -51,6 +54,9 @@ type ResumeServiceClient interface {
 	// SaveCheckpoints stores steps and cursors for a live claim, all or none, and renews its lease. A
 	// request without checkpoints only confirms the claim and reports the cost. It is safe to resend.
 	SaveCheckpoints(context.Context, *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error)
+	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
+	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
+	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
 	// safe to resend. An API key needs both the worker and the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
@@ -79,6 +85,12 @@ func NewResumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(resumeServiceMethods.ByName("SaveCheckpoints")),
 			connect.WithClientOptions(opts...),
 		),
+		awaitSteps: connect.NewClient[v1.AwaitStepsRequest, v1.AwaitStepsResponse](
+			httpClient,
+			baseURL+ResumeServiceAwaitStepsProcedure,
+			connect.WithSchema(resumeServiceMethods.ByName("AwaitSteps")),
+			connect.WithClientOptions(opts...),
+		),
 		enqueueChildren: connect.NewClient[v1.EnqueueChildrenRequest, v1.EnqueueChildrenResponse](
 			httpClient,
 			baseURL+ResumeServiceEnqueueChildrenProcedure,
@@ -104,6 +116,7 @@ func NewResumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 // resumeServiceClient implements ResumeServiceClient.
 type resumeServiceClient struct {
 	saveCheckpoints *connect.Client[v1.SaveCheckpointsRequest, v1.SaveCheckpointsResponse]
+	awaitSteps      *connect.Client[v1.AwaitStepsRequest, v1.AwaitStepsResponse]
 	enqueueChildren *connect.Client[v1.EnqueueChildrenRequest, v1.EnqueueChildrenResponse]
 	signalJob       *connect.Client[v1.SignalJobRequest, v1.SignalJobResponse]
 	listCheckpoints *connect.Client[v1.ListCheckpointsRequest, v1.ListCheckpointsResponse]
@@ -112,6 +125,15 @@ type resumeServiceClient struct {
 // SaveCheckpoints calls fairlane.v1.ResumeService.SaveCheckpoints.
 func (c *resumeServiceClient) SaveCheckpoints(ctx context.Context, req *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error) {
 	response, err := c.saveCheckpoints.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AwaitSteps calls fairlane.v1.ResumeService.AwaitSteps.
+func (c *resumeServiceClient) AwaitSteps(ctx context.Context, req *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
+	response, err := c.awaitSteps.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -150,6 +172,9 @@ type ResumeServiceHandler interface {
 	// SaveCheckpoints stores steps and cursors for a live claim, all or none, and renews its lease. A
 	// request without checkpoints only confirms the claim and reports the cost. It is safe to resend.
 	SaveCheckpoints(context.Context, *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error)
+	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
+	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
+	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
 	// safe to resend. An API key needs both the worker and the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
@@ -172,6 +197,12 @@ func NewResumeServiceHandler(svc ResumeServiceHandler, opts ...connect.HandlerOp
 		ResumeServiceSaveCheckpointsProcedure,
 		svc.SaveCheckpoints,
 		connect.WithSchema(resumeServiceMethods.ByName("SaveCheckpoints")),
+		connect.WithHandlerOptions(opts...),
+	)
+	resumeServiceAwaitStepsHandler := connect.NewUnaryHandlerSimple(
+		ResumeServiceAwaitStepsProcedure,
+		svc.AwaitSteps,
+		connect.WithSchema(resumeServiceMethods.ByName("AwaitSteps")),
 		connect.WithHandlerOptions(opts...),
 	)
 	resumeServiceEnqueueChildrenHandler := connect.NewUnaryHandlerSimple(
@@ -197,6 +228,8 @@ func NewResumeServiceHandler(svc ResumeServiceHandler, opts ...connect.HandlerOp
 		switch r.URL.Path {
 		case ResumeServiceSaveCheckpointsProcedure:
 			resumeServiceSaveCheckpointsHandler.ServeHTTP(w, r)
+		case ResumeServiceAwaitStepsProcedure:
+			resumeServiceAwaitStepsHandler.ServeHTTP(w, r)
 		case ResumeServiceEnqueueChildrenProcedure:
 			resumeServiceEnqueueChildrenHandler.ServeHTTP(w, r)
 		case ResumeServiceSignalJobProcedure:
@@ -214,6 +247,10 @@ type UnimplementedResumeServiceHandler struct{}
 
 func (UnimplementedResumeServiceHandler) SaveCheckpoints(context.Context, *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.SaveCheckpoints is not implemented"))
+}
+
+func (UnimplementedResumeServiceHandler) AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.AwaitSteps is not implemented"))
 }
 
 func (UnimplementedResumeServiceHandler) EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error) {
