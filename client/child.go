@@ -25,7 +25,7 @@ func (c Child[R]) jobID() JobID { return c.ID }
 // must pass the child to [WaitFor] or [WaitForEnded] before it succeeds. See
 // docs/features/children-and-signals.md#children.
 //
-// It returns [ErrSuspended] if a quota is full and the job can wait for its other children.
+// It returns [ErrSuspended] if the job must wait for room under a quota.
 func (t Task[A, R]) Child(ctx context.Context, job RunningJob, name string, args A, options ...EnqueueOption) (Child[R], error) {
 	children, err := t.Children(ctx, job, []NewChild[A]{{Name: name, Args: args}}, options...)
 	if err != nil {
@@ -218,7 +218,7 @@ func (r *resumption) sendChildren(ctx context.Context, children []*wantedChild, 
 		batch, _ := firstBatch(list, maxMany, maxManyBytes-maxMany*maxNameBytes)
 		req := &fairlanev1.EnqueueChildrenRequest{}
 		for i, job := range batch {
-			req.Children = append(req.Children, &fairlanev1.NewChild{Name: children[i].name, Job: job.message})
+			req.Children = append(req.Children, &fairlanev1.NewChild{Name: children[i].name, Job: job.message, HasPriority: namesZeroPriority(jobs[i])})
 		}
 		res, err := r.cluster.EnqueueChildren(ctx, req)
 		if err != nil {
@@ -234,9 +234,16 @@ func (r *resumption) sendChildren(ctx context.Context, children []*wantedChild, 
 		if added < len(batch) {
 			return rejectedChild(children[added].name, res)
 		}
-		list, children = list[added:], children[added:]
+		list, children, jobs = list[added:], children[added:], jobs[added:]
 	}
 	return nil
+}
+
+// namesZeroPriority distinguishes Priority(0) from no priority, with which a child inherits its parent's.
+func namesZeroPriority(job NewJob) bool {
+	m := &newJobMessage{Priority: 1}
+	applyOptions(m, job.Options)
+	return m.Priority == 0
 }
 
 func (r *resumption) childMessage(ctx context.Context, child *wantedChild, job NewJob) (*newJobMessage, error) {

@@ -59,7 +59,8 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 	}
 	clear(parts)
 	m.batch.by, m.batch.key = "", nil
-	if m.runFollowUps(); m.hasFollowUps() {
+	m.runFollowUps()
+	if m.wakeQuotaWaiters(); m.hasFollowUps() {
 		m.batch.out.More = true
 	}
 	m.pumpSchedules()

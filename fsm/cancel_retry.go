@@ -166,6 +166,7 @@ func (m *machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*l
 		return nil, refusal
 	}
 	d := m.newDemand(nil, j.By, j.User, j.Queue, enqueuedBytes(rec))
+	d.depth = j.Resume.GetDepth()
 	m.demandLimits(&d, j.Kind, j.MemoryBytes, j.Limits)
 	if refusal = m.roomForJob(&d, jobstore.JobBytes(j)+d.adds[heldOtherBytes]); refusal != nil {
 		return nil, refusal

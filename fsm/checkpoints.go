@@ -47,7 +47,7 @@ func editResume(j *logv1.Job) *logv1.Resume {
 	j.Resume = &logv1.Resume{Owner: r.GetOwner(), Checkpoints: r.GetCheckpoints(), Bytes: r.GetBytes(), Resumes: r.GetResumes(),
 		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
 		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay(),
-		Finishing: r.GetFinishing()}
+		Finishing: r.GetFinishing(), FullQuota: r.GetFullQuota()}
 	return j.Resume
 }
 

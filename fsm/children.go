@@ -77,6 +77,9 @@ func (m *machine) enqueueChildren(e *logv1.EnqueueChildren, res *logv1.Result) {
 	}
 	m.runDeferred()
 	out.Unfinished = m.claimed(c).Job.Resume.GetChildren().GetUnfinished()
+	if out.Refusal != nil && out.Unfinished == 0 {
+		m.offerQuotaWait(m.claimed(c), out)
+	}
 	res.Value = &logv1.Result_Children{Children: out}
 }
 
@@ -99,9 +102,13 @@ func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *log
 	if n.User = parent.User; n.Trace == nil {
 		n.Trace = parent.Trace
 	}
+	if n.Priority == 0 && !child.GetHasPriority() && m.keepsTurns() {
+		n.Priority = parent.Priority
+	}
 	c := &checkpoint{Type: childCheckpoint, Name: child.GetName(), Value: jobstore.ValueOf([]byte(kind)), Job: parent.Id, Attempt: parent.Attempt}
 	a := admission{resume: &logv1.Resume{Parent: originOf(parent), Name: c.Name, Depth: parent.Resume.GetDepth() + 1, Attached: true}}
-	if refusal := firstOf(m.roomForCheckpoints(parent, 1, sizeOf(c)), m.admit(nil, m.batch.by, n, &a)); refusal != nil {
+	admit := func() *logv1.Refusal { return m.admit(nil, m.batch.by, n, &a) }
+	if refusal := firstOf(m.roomForCheckpoints(parent, 1, sizeOf(c)), m.onBehalfOfParent(parent, n, admit)); refusal != nil {
 		return 0, refusal
 	}
 	c.Child = m.create(n, &a)
@@ -163,11 +170,14 @@ func (m *machine) retryChild(parent *logv1.Job, origin uint64) *logv1.Refusal {
 	}) {
 		return nil
 	}
-	if refusal := m.mayChange(origin); refusal != nil {
+	child := &logv1.NewJob{Kind: old.Job.Kind, Queue: old.Job.Queue, User: old.Job.User}
+	return m.onBehalfOfParent(parent, child, func() *logv1.Refusal {
+		if refusal := m.mayChange(origin); refusal != nil {
+			return refusal
+		}
+		_, refusal := m.retryInPlace(old, retryRequest{bulk: true, byParent: true})
 		return refusal
-	}
-	_, refusal := m.retryInPlace(old, retryRequest{bulk: true, byParent: true})
-	return refusal
+	})
 }
 
 // tellParent makes the parent of a place count its outcome. It does nothing unless that is an attached child.

@@ -283,7 +283,7 @@ func (m *machine) unblock(old, rec *jobRec) {
 		j.FirstDueMs = m.wall
 	}
 	m.note(rec, logv1.StepKind_STEP_KIND_UNBLOCKED, 0)
-	m.pend(old, rec, true)
+	m.pendInPlace(old, rec)
 }
 
 func (m *machine) sealBatch(id uint64, res *logv1.Result) {

@@ -51,6 +51,7 @@ type dependencyDerived struct {
 	failedMembers map[uint64]int64      // those whose current job is unsuccessful
 	newest        map[uniqueID]uint64   // the debounced job that the next one supersedes
 	attached      map[uint64]attachment // by the origin of a child
+	quotaWaiters  *btree.BTreeG[quotaWaiter]
 
 	queued     map[visitKey]uint64 // the number of each visit
 	walks      map[string]int64    // by user: the visits of repairs
@@ -69,7 +70,8 @@ func emptyDependencyDerived() dependencyDerived {
 	return dependencyDerived{
 		uniques: map[uniqueID]uint64{}, memberCount: map[uint64]int64{}, failedMembers: map[uint64]int64{},
 		newest: map[uniqueID]uint64{}, attached: map[uint64]attachment{},
-		queued: map[visitKey]uint64{}, walks: map[string]int64{}, repairWork: map[uint64]int64{}, undecided: newTree(undecidedLess),
+		quotaWaiters: btree.NewBTreeGOptions(quotaWaiterLess, btree.Options{NoLocks: true}),
+		queued:       map[visitKey]uint64{}, walks: map[string]int64{}, repairWork: map[uint64]int64{}, undecided: newTree(undecidedLess),
 		keepsFrom: map[uint64]uint64{}, keptByUser: newTree(keptResultLess), keepers: map[string]keeper{},
 		keptFor: map[uint64]int64{}, keeperRanks: [...]*btree.BTreeG[nameStamp]{newTree(nameStampLess), newTree(nameStampLess)},
 	}

@@ -50,6 +50,8 @@
 //	retention, eviction*  which finished jobs are deleted, by age or because the state is full
 //	history_depth.go  how far back each queue's finished jobs are complete
 //	started_work.go   the space of checkpoints, children and output in a full state
+//	place.go          the place of children, and of resumed and unblocked jobs
+//	quota_children.go how parents wait for room under a quota
 //	idempotency*.go   idempotency keys
 //	repeat*, pulse    the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
@@ -132,6 +134,7 @@
 //	   attempts; step keys differ between clusters; a debounced duplicate deletes the job's signals;
 //	   eviction by class, which drops values before records; retention_jobs counts failures
 //	   separately; how far back a queue's history is complete; started work goes before new jobs;
+//	   children, resumed and unblocked jobs keep their place; parents wait for quotas; allow_children;
 //	   idempotency keys are stored as digests, and their lifetime is a setting; jobs keep turns; a
 //	   queue's mode holds in the line "*"; shares count the slots that a job displaces
 //

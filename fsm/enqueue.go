@@ -176,6 +176,7 @@ func (m *machine) addJob(rec *jobRec, due int64, replaced int32) {
 	m.lastPlace++
 	l, u := m.limitsOf(j), m.userWorks(j.User)
 	j.Id, j.Place, j.MaxAttempts, j.Priority = m.lastJob, m.lastPlace, l.maxAttempts(), l.priority(j.Priority)
+	m.inheritPlace(j)
 	requested := m.requestedPriority(j, priority, replaced != 0)
 	j.User = u.name // all jobs of the user share the string
 	m.countUnfinished(rec, m.liveQueue(j.Queue), u, 1)
@@ -281,7 +282,7 @@ func (m *machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	d := &a.demand
 	*d = m.newDemand(p, by, n.GetUser(), queueName(n), newJobBytes(n))
-	d.started = a.resume != nil && m.rules >= formatFull
+	d.started, d.depth = a.resume != nil && m.rules >= formatFull, a.resume.GetDepth()
 	if key != "" {
 		d.adds[heldIdempotencyKeys], d.adds[heldOtherBytes] = 1, m.newKeyBytes(key)
 	}

@@ -163,6 +163,8 @@ type current struct {
 	// deferred is what an enqueue does to other jobs after it has added all of its own. Any earlier, it
 	// could change how full the state counts, and refuse a job that the plan has admitted.
 	deferred []func()
+	// freedQuotas has the quotas of each job that settled while parents waited for one.
+	freedQuotas []generation
 }
 
 // mostKept is how many entries of a list that a batch fills are kept as room for the next batch.

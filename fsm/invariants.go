@@ -150,7 +150,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 			return fmt.Errorf("the finish of job %d is not indexed", id)
 		}
 	}
-	if j.Id != id || isFinal(j.State) != final || j.Id > m.lastJob || j.Place > m.lastPlace {
+	if j.Id != id || isFinal(j.State) != final || j.Id > m.lastJob || j.Place > arrivalOf(j) || arrivalOf(j) > m.lastPlace {
 		return fmt.Errorf("job %d is stored as %d, %v, place %d", j.Id, id, j.State, j.Place)
 	}
 	if onBoard != (j.State == pending) || (j.State == running) != (claimed && !final) {
@@ -171,8 +171,9 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 			c.rounded++
 		}
 		q.user(j.User).waits++
-		if first, any := c.oldest[j.Queue]; !any || scheduler.Place(j.Place) < first.Place || scheduler.Place(j.Place) == first.Place && JobID(j.Id) < first.ID {
-			c.oldest[j.Queue] = boardJob(j)
+		arrival := scheduler.Place(arrivalOf(j))
+		if first, any := c.oldest[j.Queue]; !any || arrival < first.Place || arrival == first.Place && JobID(j.Id) < first.ID {
+			c.oldest[j.Queue] = scheduler.Job{ID: JobID(j.Id), Place: arrival}
 		}
 	}
 	for _, x := range r.Exclusions {

@@ -89,6 +89,9 @@ func (m *machine) leaveState(from logv1.State, old *jobRec) {
 	case pending:
 		m.forgetBypass(old.Job.Id)
 		m.leaveBoard(old.Job)
+		if old.Job.Arrival != 0 {
+			m.board.SetArrival(JobID(old.Job.Id), 0)
+		}
 		if m.overtaken.Len()+m.limitHolds.Len() > 0 {
 			m.forgetOvertaken(old.Job)
 			m.handOnLimitHolds(old.Job)
@@ -100,6 +103,9 @@ func (m *machine) leaveState(from logv1.State, old *jobRec) {
 			timers.Delete(at)
 		}
 		m.liveQueue(old.Job.Queue).delay(old.Job, -1)
+		if awaitedQuota(old.Job) != nil {
+			m.quotaWaiters.Delete(quotaWaiterOf(old.Job))
+		}
 	}
 }
 
@@ -110,6 +116,9 @@ func (m *machine) enterState(rec *jobRec) {
 	}
 	switch j.State {
 	case pending:
+		if j.Arrival != 0 {
+			m.board.SetArrival(JobID(j.Id), scheduler.Place(j.Arrival))
+		}
 		m.board.Add(boardJob(j))
 		m.countWaiting(j, 1)
 		m.stampExclusions(rec)
@@ -118,6 +127,9 @@ func (m *machine) enterState(rec *jobRec) {
 			timers.Set(at)
 		}
 		m.liveQueue(j.Queue).delay(j, 1)
+		if awaitedQuota(j) != nil {
+			m.quotaWaiters.Set(quotaWaiterOf(j))
+		}
 	}
 }
 
@@ -163,7 +175,7 @@ func (m *machine) pend(old, rec *jobRec, newPlace bool) {
 	}
 	if newPlace {
 		m.lastPlace++
-		rec.Job.Place, rec.Job.PlacedMs = m.lastPlace, m.wall
+		rec.Job.Place, rec.Job.PlacedMs, rec.Job.Arrival = m.lastPlace, m.wall, 0
 	}
 	rec.Job.State = pending
 	m.setDeadline(rec.Job)
@@ -210,6 +222,7 @@ func (m *machine) settle(rec *jobRec) {
 	}
 	q, u := m.liveQueue(j.Queue), m.userLive[j.User]
 	m.countUnfinished(rec, q, u, -1)
+	m.noteFreedQuotas(j)
 	m.ledger.countFinished(rec, 1)
 	m.userRests(u)
 	if j.ScheduleId != 0 {

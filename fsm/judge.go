@@ -116,7 +116,7 @@ func (m *machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 			return workers
 		}
 	case *logv1.Command_EnqueueChildren:
-		if !hasRole(k, workers...) { // it needs both roles
+		if !hasRole(k, workers...) || k.GetAllowChildren() { // without the permission, it needs both roles
 			return workers
 		}
 	case *logv1.Command_SetQueue:

@@ -51,7 +51,7 @@ func (m *machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 		next.Roles, next.Users, next.AllUsers, next.Queues, next.Kinds = asked.GetRoles(), sorted(asked.GetUsers()), asked.GetAllUsers(), sorted(asked.GetQueues()), sorted(asked.GetKinds())
 		next.MaxSlots, next.CallsPerSecond, next.ExpiresMs = asked.GetMaxSlots(), asked.GetCallsPerSecond(), asked.GetExpiresMs()
 		next.Description, next.Group, next.Prefix, next.Quota = asked.GetDescription(), asked.GetGroup(), asked.GetPrefix(), asked.GetQuota()
-		next.AllowPause = asked.GetAllowPause()
+		next.AllowPause, next.AllowChildren = asked.GetAllowPause(), asked.GetAllowChildren()
 		if grows := apiKeyBytes(next) - apiKeyBytes(old); grows > 0 && m.bytes+grows > m.settings.GetMaxStateBytes() {
 			res.Refusal = refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
 			return
@@ -87,6 +87,9 @@ func (m *machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 		}
 		if k.GetPrefix() != "" {
 			about = append(about, "prefix", k.GetPrefix())
+		}
+		if k.GetAllowChildren() {
+			about = append(about, "allow_children", "true")
 		}
 		if k.GetAllowPause() {
 			about = append(about, "allow_pause", "true")
@@ -339,7 +342,7 @@ func copyKey(k *logv1.ApiKey) *logv1.ApiKey {
 	return &logv1.ApiKey{Name: k.Name, Roles: k.Roles, Users: k.Users, AllUsers: k.AllUsers, Queues: k.Queues, Kinds: k.Kinds, MaxSlots: k.MaxSlots,
 		CallsPerSecond: k.CallsPerSecond, ExpiresMs: k.ExpiresMs, Description: k.Description, Group: k.Group, Secrets: k.Secrets, CreatedMs: k.CreatedMs,
 		CreatedBy: k.CreatedBy, LastUsedMs: k.LastUsedMs, Revision: k.Revision, Prefix: k.Prefix, Quota: k.Quota, NewUsers: k.NewUsers,
-		NewUsersSinceMs: k.NewUsersSinceMs, AllowPause: k.AllowPause}
+		NewUsersSinceMs: k.NewUsersSinceMs, AllowPause: k.AllowPause, AllowChildren: k.AllowChildren}
 }
 
 // sorted names, each once. The list of the command stays as it is.
@@ -387,7 +390,8 @@ func (m *machine) checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	}
 	return firstOf(within("max_slots", &k.MaxSlots, 0, mostMillis), within("calls_per_second", &k.CallsPerSecond, -1, mostMillis),
 		within("expires_ms", &k.ExpiresMs, 0, mostMillis), checkText("description", k.GetDescription(), 0, MaxDescriptionBytes),
-		checkText("group", k.GetGroup(), 0, mostName), m.checkPrefix(k), checkAllowPause(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
+		checkText("group", k.GetGroup(), 0, mostName), m.checkPrefix(k), checkAllowPause(k), checkAllowChildren(k),
+		keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
 }
 
 func (m *machine) checkPrefix(k *logv1.ApiKey) *logv1.Refusal {

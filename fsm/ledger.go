@@ -104,6 +104,8 @@ type ledger struct {
 	checkpoints map[extrasHolder]int64 // bytes of those of unfinished jobs
 	started     map[extrasHolder]int64 // the same and unfinished children: of all, of each user and of each key
 	finishing   map[finishers]int64
+	childJobs   map[generation]int64
+	childBytes  map[generation]int64
 }
 
 type heldShape struct {
@@ -121,14 +123,15 @@ const (
 
 func newLedger() *ledger {
 	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}, checkpoints: map[extrasHolder]int64{},
-		started: map[extrasHolder]int64{}, finishing: map[finishers]int64{}}
+		started: map[extrasHolder]int64{}, finishing: map[finishers]int64{}, childJobs: map[generation]int64{}, childBytes: map[generation]int64{}}
 }
 
 func (l *ledger) equal(other *ledger) bool {
 	same := func(a, b *holding) bool { return *a == *b }
 	return maps.EqualFunc(l.users, other.users, same) && maps.EqualFunc(l.keys, other.keys, same) &&
 		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes && maps.Equal(l.checkpoints, other.checkpoints) &&
-		maps.Equal(l.started, other.started) && maps.Equal(l.finishing, other.finishing)
+		maps.Equal(l.started, other.started) && maps.Equal(l.finishing, other.finishing) &&
+		maps.Equal(l.childJobs, other.childJobs) && maps.Equal(l.childBytes, other.childBytes)
 }
 
 // charge counts something for a user, and for the sender if that is an API key.
@@ -160,17 +163,18 @@ func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {
 	}
 	if j.Resume != nil {
 		l.countCheckpoints(j, by*j.Resume.Bytes)
-		l.countChild(j, by*bytes)
+		l.countChild(j, by, by*bytes)
 		if j.Resume.Finishing {
 			l.countFinisher(j, by)
 		}
 	}
 }
 
-// countChild counts a change in the size of an unfinished job, if it is a child.
-func (l *ledger) countChild(j *logv1.Job, grown int64) {
+// countChild counts an unfinished job, or a change in its size, if it is a child.
+func (l *ledger) countChild(j *logv1.Job, jobs, grown int64) {
 	if j.Resume.GetParent() != 0 {
 		l.countStarted(j, grown)
+		l.countGenerations(j, jobs, grown)
 	}
 }
 
@@ -300,7 +304,7 @@ func (m *machine) countGrowth(j *logv1.Job, grown int64) {
 	m.liveQueue(j.Queue).bytes += grown
 	m.userLive[j.User].bytes += grown
 	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
-	m.ledger.countChild(j, grown)
+	m.ledger.countChild(j, 0, grown)
 }
 
 // countAnswer counts the bytes of a stored answer. live is nil if its session has ended.

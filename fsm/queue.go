@@ -441,7 +441,7 @@ func (i *insight) OldestOf(queue string, users []QueueUser) {
 	}
 	i.roll.OldestIn(queue, func(user string) bool { _, asked := names[user]; return asked }, func(user string, id JobID) {
 		rec, _ := i.jobs.FindActive(uint64(id))
-		if at := names[user]; oldest[at] == nil || rec.Job.Place < oldest[at].Place {
+		if at := names[user]; oldest[at] == nil || arrivalOf(rec.Job) < arrivalOf(oldest[at]) {
 			oldest[at], users[at].OldestWaitMs = rec.Job, i.waited(rec.Job)
 		}
 	})

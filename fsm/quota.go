@@ -17,6 +17,7 @@ type party struct {
 	hasUser bool
 	key     *logv1.ApiKey // a viewer, client or worker key; nil: none
 	started bool          // it asks for the child of a running job; see started_work.go
+	depth   uint32        // of the child that it asks for, or 0; see quota_children.go
 }
 
 func (m *machine) partyOf(p *plan, by, user string) party {
@@ -132,7 +133,7 @@ func (m *machine) checkUserQuota(d *demand) *logv1.Refusal {
 		return nil
 	}
 	held := m.heldByUser(d.plan, d.user)
-	return exceedsJobs("user", d.user, &held, &d.adds, maxJobs, maxBytes)
+	return m.checkJobQuota(generation{"user", d.user, d.depth}, &held, &d.adds, maxJobs, maxBytes)
 }
 
 func (m *machine) checkQueueQuota(d *demand) *logv1.Refusal {
@@ -147,7 +148,7 @@ func (m *machine) checkQueueQuota(d *demand) *logv1.Refusal {
 	held := d.plan.inQueue(d.queue)
 	held[heldJobs] += q.counts[scheduled] + q.counts[pending] + q.running
 	held[heldJobBytes] += q.bytes
-	return exceedsJobs("queue", d.queue, &held, &d.adds, s.GetMaxJobs(), s.GetMaxBytes())
+	return m.checkJobQuota(generation{"queue", d.queue, d.depth}, &held, &d.adds, s.GetMaxJobs(), s.GetMaxBytes())
 }
 
 func (m *machine) checkKeyQuota(who party, asked *holding) *logv1.Refusal {
@@ -160,7 +161,7 @@ func (m *machine) checkKeyQuota(who party, asked *holding) *logv1.Refusal {
 	check := func(quota string, resource int, most int64) *logv1.Refusal {
 		return exceeds("key", name, quota, held[resource], asked[resource], most)
 	}
-	return firstOf(exceedsJobs("key", name, &held, asked, q.GetMaxJobs(), q.GetMaxBytes()),
+	return firstOf(m.checkJobQuota(generation{"key", name, who.depth}, &held, asked, q.GetMaxJobs(), q.GetMaxBytes()),
 		check(limitIdempotencyKeys, heldIdempotencyKeys, q.GetMaxIdempotencyKeys()), check(limitQueues, heldQueues, q.GetMaxQueues()),
 		check(limitSchedules, heldSchedules, q.GetMaxSchedules()), check(limitSessions, heldSessions, q.GetMaxSessions()),
 		check(limitUsers, heldUsers, q.GetMaxUsers()))

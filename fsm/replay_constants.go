@@ -420,6 +420,9 @@ const (
 	postponeMs     = 10_000
 	postponeEachMs = 20
 	maxPostponeMs  = 300_000
+
+	// childQuotaDivisor gives the part of a quota that the children at each depth can use even if it is full.
+	childQuotaDivisor = 10
 	// idleLife is how long an idle user is remembered: 30 days.
 	idleLife = 30 * 24 * 60 * 60 * 1000
 )

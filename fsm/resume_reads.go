@@ -134,10 +134,10 @@ func (q *inquiry) bindSuspension() {
 		q.bind(Constraint{Kind: BoundScheduled, UntilMs: j.DueMs})
 		q.start(Change{Kind: ChangeWait, UntilMs: j.DueMs})
 	}
-	if !awaitsChildren(j) {
+	if !awaitsChildren(j) && s.Quota == nil {
 		return
 	}
-	unfinished := int64(j.Resume.Children.Unfinished)
+	unfinished := int64(j.Resume.Children.GetUnfinished())
 	q.bind(Constraint{Kind: BoundChildren, Value: unfinished, Most: int64(TotalOf(j.Resume.Children))})
 	q.start(Change{Kind: ChangeChildren, Value: unfinished})
 }

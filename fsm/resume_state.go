@@ -27,7 +27,7 @@ func (m *machine) enlistChild(j *logv1.Job) {
 
 // resumeCheck is what the jobs say about checkpoints and children.
 type resumeCheck struct {
-	children, attached int
+	children, attached, quotaWaiters int
 	// By owner, and by the origin of a parent: what the jobs count, less what has been found.
 	checkpoints, bytes, records, replayBytes, unfinished map[uint64]int64
 }
@@ -52,6 +52,12 @@ func (c *check) resumableJob(j *logv1.Job) error {
 	}
 	if r.Suspension != nil && m.missedWakeUp(j) {
 		return fmt.Errorf("job %d is suspended, and has what it waits for", j.Id)
+	}
+	if awaitedQuota(j) != nil {
+		d.quotaWaiters++
+		if _, indexed := m.quotaWaiters.Get(quotaWaiterOf(j)); !indexed || j.DueMs == 0 {
+			return fmt.Errorf("job %d waits for a quota, and nothing would resume it", j.Id)
+		}
 	}
 	if replaced {
 		return nil
@@ -122,6 +128,8 @@ func (c *check) checkResume() (err error) {
 		err = fmt.Errorf("%d jobs count other replay data than is stored", max(len(d.records), len(d.replayBytes)))
 	case len(d.unfinished) > 0:
 		err = fmt.Errorf("%d jobs count other unfinished children than they have", len(d.unfinished))
+	case d.quotaWaiters != m.quotaWaiters.Len():
+		err = fmt.Errorf("%d jobs wait for a quota, %d indexed", d.quotaWaiters, m.quotaWaiters.Len())
 	case d.children != m.childIndex.Len() || d.attached != len(m.attached):
 		err = fmt.Errorf("%d children, %d indexed; %d attached, %d indexed", d.children, m.childIndex.Len(), d.attached, len(m.attached))
 	}

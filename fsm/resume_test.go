@@ -515,7 +515,8 @@ func TestCheckpointsHaveTheirOwnAllowance(t *testing.T) {
 	kilobyte := strings.Repeat("x", 1000)
 	w.add("a user=ana", "b user=ana", "backlog user=ana delay=1h payload="+kilobyte, "c user=ben")
 	w.starts("a", "b", "c")
-	w.is(w.children("a", "page").GetRefusal().GetReason(), "REASON_QUOTA_EXCEEDED")
+	w.is(w.do(&logv1.Command{Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{storyJob("more user=ana")}}}}).
+		GetEnqueue().GetOutcomes()[0].GetRefusal().GetReason(), "REASON_QUOTA_EXCEEDED")
 	w.is(w.save("a", "step 1="+kilobyte, "step 2="+kilobyte).GetRefusal() == nil, "true")
 	w.is(w.save("a", "step 3="+kilobyte, "step 4="+kilobyte).GetRefusal() == nil, "true")
 	w.is(w.save("b", "step 1="+kilobyte).GetRefusal(), "quota_exceeded of=user name=ana quota=max_bytes_for_checkpoints value=4260 most=5250")

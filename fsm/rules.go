@@ -97,6 +97,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 			return formatFlow
 		}
 	case *logv1.Command_PutKey:
+		if op.PutKey.GetKey().GetAllowChildren() {
+			return AllowChildrenRules
+		}
 		if op.PutKey.GetKey().GetAllowPause() {
 			return formatBounds
 		}

@@ -8,12 +8,12 @@ import (
 // A suspended job is scheduled. Its due time is the earliest deadline of its waits, or 0 if it waits
 // only for children. What it waits for is state and not an event, so it does not matter which comes first.
 
-// IsSuspended reports whether a job waits for children, a signal or the end of a sleep.
+// IsSuspended reports whether a job waits for children, a quota, a signal or the end of a sleep.
 func IsSuspended(j *logv1.Job) bool { return j.GetResume().GetSuspension() != nil }
 
 func awaitsChildren(j *logv1.Job) bool {
 	s := j.GetResume().GetSuspension()
-	return s != nil && (s.ForChildren || !s.Recorded && s.Signal == "")
+	return s != nil && (s.ForChildren || !s.Recorded && s.Signal == "" && s.Quota == nil)
 }
 
 func (f *facts) awaitsSignal(j *logv1.Job, name string) bool {
@@ -47,6 +47,7 @@ func (m *machine) suspend(old, rec *jobRec, f *logv1.Finish) {
 	j, s := rec.Job, f.GetSuspend()
 	due, resumed := int64(0), logv1.StepKind_STEP_KIND_CHILDREN_ENDED
 	waits, suspension := hasUnfinishedChildren(j), &logv1.Suspension{Signal: s.GetSignal()}
+	var stepFields []byte
 	if len(s.GetWaits()) > 0 {
 		suspension, due, resumed = m.suspensionForWaits(j, s, f.GetSession())
 		waits = resumed == 0
@@ -62,12 +63,15 @@ func (m *machine) suspend(old, rec *jobRec, f *logv1.Finish) {
 		if signal != nil && signal.TimedOut {
 			resumed = logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT
 		}
+	} else if quota := j.Resume.GetFullQuota(); !waits && quota != nil && quota.Attempt == j.Attempt {
+		due, resumed, waits = m.postponedUntil(j), logv1.StepKind_STEP_KIND_DUE, m.isStillFull(j, quota)
+		suspension.Quota, stepFields = quota, quotaStepFields()
 	}
 	r := editResume(j)
-	r.Resumes, j.StartByMs = true, 0
-	m.note(rec, logv1.StepKind_STEP_KIND_SUSPENDED, due)
+	r.Resumes, r.FullQuota, j.StartByMs = true, nil, 0
+	m.note(rec, logv1.StepKind_STEP_KIND_SUSPENDED, due, stepFields...)
 	if !waits {
-		m.resume(old, rec, resumed)
+		m.resume(old, rec, resumed, stepFields...)
 		return
 	}
 	r.Suspension, suspension.SinceMs = suspension, m.wall
@@ -77,14 +81,18 @@ func (m *machine) suspend(old, rec *jobRec, f *logv1.Finish) {
 }
 
 // resume stores an edit whose suspension has ended.
-func (m *machine) resume(old, rec *jobRec, why logv1.StepKind) {
+func (m *machine) resume(old, rec *jobRec, why logv1.StepKind, stepFields ...byte) {
 	editResume(rec.Job).Suspension, rec.Job.DueMs = nil, 0
-	m.note(rec, why, 0)
-	m.pend(old, rec, true)
+	m.note(rec, why, 0, stepFields...)
+	m.pendInPlace(old, rec)
 }
 
 // endSuspension is for a suspended job that is due.
 func (m *machine) endSuspension(old *jobRec) {
+	if awaitedQuota(old.Job) != nil {
+		m.recheckQuota(old)
+		return
+	}
 	rec, s, why := old.Edit(), old.Job.Resume.Suspension, logv1.StepKind_STEP_KIND_DUE
 	if !s.Recorded || m.hasTimedOut(rec.Job, s.Signal) {
 		m.storeTimeout(rec.Job, s.Signal)

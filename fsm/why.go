@@ -290,10 +290,10 @@ func (q *inquiry) start(changes ...Change) {
 	q.answer.Start = append(q.answer.Start, changes...)
 }
 
-// boardJob is the job as it will stand in the lines: a scheduled one gets a new place, behind all others.
+// boardJob is the job as it will stand in the lines: a delayed one gets a new place, behind all others.
 func (q *inquiry) boardJob() scheduler.Job {
 	j := boardJob(q.job)
-	if q.job.State == scheduled {
+	if q.job.State == scheduled && !q.willKeepPlace(q.job) {
 		j.Place = scheduler.Place(q.lastPlace + 1)
 	}
 	return j

@@ -46,6 +46,8 @@ func checkPutKey(r *v1.PutKeyRequest) error {
 	f.keyQuota(key.GetQuota())
 	f.check(!key.GetAllowPause() || key.GetPrefix() != "" && has(v1.Role_ROLE_CLIENT), "key.allow_pause", "set on a key without a prefix or without the role client",
 		"give the key both, or turn allow_pause off; an operator or admin key can pause every queue without it")
+	f.check(!key.GetAllowChildren() || has(v1.Role_ROLE_WORKER), "key.allow_children", "set on a key without the role worker",
+		"give the key that role, or turn allow_children off; the key that enqueues the parent does not need it")
 	f.check(len(key.GetUsers()) != 0 || key.GetPrefix() != "" || !has(v1.Role_ROLE_WORKER) || !has(v1.Role_ROLE_VIEWER) && !has(v1.Role_ROLE_CLIENT), "key.users", "missing",
 		`list the users, or "*" for all users: without any, a worker would get every job, and a client or viewer would see almost none`)
 	f.between("key.max_slots", key.GetMaxSlots(), 0, math.MaxInt32, "slots (0 means no limit)")
@@ -343,7 +345,7 @@ func keyFrom(key *v1.Key) *logv1.ApiKey {
 	out := &logv1.ApiKey{
 		Name: key.GetName(), Queues: namesFrom(key.GetQueues()), Kinds: namesFrom(key.GetKinds()), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
-		Prefix: key.GetPrefix(), Quota: quotaFrom(key.GetQuota()), AllowPause: key.GetAllowPause(),
+		Prefix: key.GetPrefix(), Quota: quotaFrom(key.GetQuota()), AllowPause: key.GetAllowPause(), AllowChildren: key.GetAllowChildren(),
 	}
 	var roles access.Role
 	for _, role := range key.GetRoles() {
@@ -377,7 +379,7 @@ func (s *server) keyAnswer(key *logv1.ApiKey) *v1.Key {
 		Name: key.GetName(), Users: key.GetUsers(), Queues: key.GetQueues(), Kinds: key.GetKinds(), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
 		CreatedMs: key.GetCreatedMs(), CreatedBy: key.GetCreatedBy(), LastUsedMs: key.GetLastUsedMs(),
-		Prefix: key.GetPrefix(), Quota: quotaAnswer(key.GetQuota()), AllowPause: key.GetAllowPause(),
+		Prefix: key.GetPrefix(), Quota: quotaAnswer(key.GetQuota()), AllowPause: key.GetAllowPause(), AllowChildren: key.GetAllowChildren(),
 	}
 	if key.GetAllUsers() {
 		out.Users = []string{everyUser}

@@ -61,6 +61,8 @@ func versionNeeded(request any) uint32 {
 		needs = compat.CertificatesVersion
 	} else if r, ok := request.(interface{ GetFilter() *v1.JobFilter }); ok && compat.ByFinishTime(r.GetFilter()) {
 		needs = compat.FinishTimeVersion
+	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowChildren() {
+		needs = fsm.AllowChildrenRules
 	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowPause() {
 		needs = fsm.TeamPauseRules
 	} else if usesRepair(request) || usesResume(request) {

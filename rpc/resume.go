@@ -119,7 +119,8 @@ func checkEnqueueChildren(r *v1.EnqueueChildrenRequest) error {
 func enqueueChildrenCommand(r *v1.EnqueueChildrenRequest) *logv1.Command {
 	enqueue := &logv1.EnqueueChildren{Session: r.GetSession(), Fence: r.GetFence()}
 	for _, child := range r.GetChildren() {
-		enqueue.Children = append(enqueue.Children, &logv1.NewChild{Name: child.GetName(), Job: convert.NewJobFrom(child.GetJob())})
+		enqueue.Children = append(enqueue.Children,
+			&logv1.NewChild{Name: child.GetName(), Job: convert.NewJobFrom(child.GetJob()), HasPriority: child.GetHasPriority()})
 	}
 	return &logv1.Command{Op: &logv1.Command_EnqueueChildren{EnqueueChildren: enqueue}}
 }

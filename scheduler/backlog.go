@@ -7,14 +7,14 @@ type ranking uint8
 
 const (
 	byRank  ranking = iota // of a group: the next job of the user first
-	byPlace                // of a queue: the job with the lowest place first
+	byPlace                // of a queue: the job with the lowest place first, or arrival if it has one
 )
 
-func (r ranking) before(a, b *standing) bool {
+func (r ranking) before(j *jobs, a, b *standing) bool {
 	if r == byRank {
 		return a.ahead(b)
 	}
-	return a.older(b)
+	return j.arrivedBefore(a, b)
 }
 
 // backlog holds jobs in an order. Most come in the order in which they go, or go back to the front,
@@ -63,14 +63,14 @@ func (b *backlog) add(j *jobs, by ranking, id JobID, e *entry) {
 		return
 	}
 	last := j.standing(b.last)
-	if near(b.last, id) && by.before(&last, &s) {
+	if near(b.last, id) && by.before(j, &last, &s) {
 		j.link(by, b.last, id)
 		b.last = id
 		b.listed++
 		return
 	}
 	first := j.standing(b.first)
-	if near(id, b.first) && by.before(&s, &first) {
+	if near(id, b.first) && by.before(j, &s, &first) {
 		j.link(by, id, b.first)
 		b.first = id
 		b.listed++
@@ -133,7 +133,7 @@ func (b *backlog) top(j *jobs, by ranking) standing {
 	}
 	late := j.standing(heap[0])
 	if b.listed > 0 {
-		if first := j.standing(b.first); by.before(&first, &late) {
+		if first := j.standing(b.first); by.before(j, &first, &late) {
 			return first
 		}
 	}
@@ -166,7 +166,7 @@ func (b *backlog) topExcept(j *jobs, by ranking, skip func(JobID) bool) (best *s
 		}
 		id += JobID(e.at[by].after)
 	}
-	if late := topExcept(j, by, b.heap(j), 0, skip); late != nil && (best == nil || by.before(late, best)) {
+	if late := topExcept(j, by, b.heap(j), 0, skip); late != nil && (best == nil || by.before(j, late, best)) {
 		return late
 	}
 	return best
@@ -181,7 +181,7 @@ func topExcept(j *jobs, by ranking, heap []JobID, at int, skip func(JobID) bool)
 		return &s
 	}
 	left, right := topExcept(j, by, heap, 2*at+1, skip), topExcept(j, by, heap, 2*at+2, skip)
-	if right == nil || left != nil && by.before(left, right) {
+	if right == nil || left != nil && by.before(j, left, right) {
 		return left
 	}
 	return right
@@ -221,7 +221,7 @@ func (j *jobs) up(by ranking, heap []JobID, at int, id JobID) {
 	s := j.standing(id)
 	for at > 0 {
 		parent := (at - 1) / 2
-		if above := j.standing(heap[parent]); !by.before(&s, &above) {
+		if above := j.standing(heap[parent]); !by.before(j, &s, &above) {
 			break
 		}
 		j.put(by, heap, at, heap[parent])
@@ -241,11 +241,11 @@ func (j *jobs) down(by ranking, heap []JobID, at int, id JobID) bool {
 		}
 		below := j.standing(heap[child])
 		if child+1 < len(heap) {
-			if other := j.standing(heap[child+1]); by.before(&other, &below) {
+			if other := j.standing(heap[child+1]); by.before(j, &other, &below) {
 				child, below = child+1, other
 			}
 		}
-		if !by.before(&below, &s) {
+		if !by.before(j, &below, &s) {
 			break
 		}
 		j.put(by, heap, at, heap[child])

@@ -44,7 +44,7 @@ func TestBacklog(t *testing.T) {
 				model = slices.Delete(model, at, at+1)
 			}
 			slices.SortFunc(model, func(x, y standing) int {
-				if by.before(&x, &y) {
+				if by.before(&jobs{}, &x, &y) {
 					return -1
 				}
 				return 1

@@ -294,7 +294,7 @@ func (b *Board) TopCoordinated(queueName string) (highest int32, found bool) {
 	return highest, found
 }
 
-// Oldest returns the job of a queue with the lowest place, closed or held back or not; false if
+// Oldest returns the job of a queue that has waited longest, closed or held back or not; false if
 // none waits.
 func (b *Board) Oldest(queueName string) (id JobID, found bool) {
 	if q := b.queues[queueName]; q != nil && !q.waiting.empty() {

@@ -15,6 +15,7 @@
 //	board.go            adding, removing, opening and closing
 //	part.go, heap.go    the heaps of users
 //	jobs.go, backlog.go where a job is kept, and the orders of jobs
+//	arrival.go          how long jobs with an earlier place have waited
 //	records.go          numbered records that copy fast
 //	coordinator.go      jobs that run one at a time
 //	shape.go            what a job uses: memory, counted resources, limits, affinity

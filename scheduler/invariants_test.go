@@ -35,7 +35,7 @@ func checkBacklog(name string, j *jobs, b *backlog, by ranking) error {
 		if at.before == inHeap {
 			return fmt.Errorf("%s: job %d of the list believes that it is in the heap", name, s.id)
 		}
-		if i > 0 && (!by.before(&all[i-1], &s) || s.id+JobID(at.before) != all[i-1].id) {
+		if i > 0 && (!by.before(j, &all[i-1], &s) || s.id+JobID(at.before) != all[i-1].id) {
 			return fmt.Errorf("%s: job %d of the list is before its predecessor, or not linked back", name, s.id)
 		}
 	}
@@ -47,12 +47,12 @@ func checkBacklog(name string, j *jobs, b *backlog, by ranking) error {
 		if at := j.get(s.id).at[by]; at != (position{inHeap, int32(i)}) {
 			return fmt.Errorf("%s: job %d of the heap believes that it is at %v", name, i, at)
 		}
-		if i > 0 && by.before(&s, &heap[(i-1)/2]) {
+		if i > 0 && by.before(j, &s, &heap[(i-1)/2]) {
 			return fmt.Errorf("%s: job %d of the heap is before its parent", name, i)
 		}
 	}
 	for _, s := range all {
-		if top := b.top(j, by); by.before(&s, &top) {
+		if top := b.top(j, by); by.before(j, &s, &top) {
 			return fmt.Errorf("%s: job %d is before the first %d", name, s.id, top.id)
 		}
 	}

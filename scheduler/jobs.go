@@ -57,6 +57,8 @@ type jobs struct {
 	copies uint64 // that were made
 	count  int
 
+	arrivals btree.Map[JobID, Place] // see Board.SetArrival; most jobs have none
+
 	late records[[]JobID] // heaps of backlogs; not in copies
 }
 
@@ -151,7 +153,7 @@ func (j *jobs) remove(id JobID) {
 // copy returns a copy for each alone.
 func (j *jobs) copy() jobs {
 	j.copies++
-	return jobs{tree: *j.tree.Copy(), count: j.count}
+	return jobs{tree: *j.tree.Copy(), count: j.count, arrivals: *j.arrivals.Copy()}
 }
 
 // each visits every waiting job of a copy, by id.

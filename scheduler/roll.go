@@ -83,7 +83,7 @@ func (b *Board) noteQueue(q *queue) {
 type WaitingUser struct {
 	User   string
 	Jobs   uint64
-	Oldest JobID // its job with the lowest place
+	Oldest JobID // its job that has waited longest
 
 	oldest standing
 }
@@ -121,7 +121,7 @@ func (r *Roll) UsersIn(queueName, after string, limit int) []WaitingUser {
 			users = append(users, WaitingUser{User: f.user})
 		}
 		if f.held != nil {
-			users[len(users)-1].count(standing{place: f.held.job.Place, id: f.held.job.ID})
+			users[len(users)-1].count(r.jobs.atArrival(standing{place: f.held.job.Place, id: f.held.job.ID}))
 		} else {
 			asked[f.holder] = int32(len(users))
 		}
@@ -157,12 +157,12 @@ func (r *Roll) count(users []WaitingUser, asked []int32) {
 			holder = holder - heldByKey + r.groups.next
 		}
 		if asked[holder] > 0 {
-			users[asked[holder]-1].count(*s)
+			users[asked[holder]-1].count(r.jobs.atArrival(*s))
 		}
 	})
 }
 
-// OldestIn visits the job with the lowest place of each group of each of these users in a queue,
+// OldestIn visits the job that has waited longest of each group of each of these users in a queue,
 // and each of their jobs that is held back. It looks once at every waiting job.
 func (r *Roll) OldestIn(queueName string, of func(user string) bool, visit func(user string, id JobID)) {
 	var users []WaitingUser

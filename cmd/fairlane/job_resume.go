@@ -164,6 +164,8 @@ func resumesText(j *fairlanev1.Job) string {
 			names = append(names, strconv.Quote(name))
 		}
 		return fmt.Sprintf("when it gets the signal %s, or at %s", strings.Join(names, " or "), instant(j.GetDueMs()))
+	case s.GetQuota() != "":
+		return "when the " + s.GetQuota() + " quota has room for its next child"
 	case s.GetSleep() != "":
 		return fmt.Sprintf("at %s, after the sleep %q", instant(j.GetDueMs()), s.GetSleep())
 	}

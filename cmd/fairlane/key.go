@@ -47,6 +47,7 @@ var keyFields = slices.Concat([]keyField{
 	{"queues", func(k *fairlanev1.Key) string { return strings.Join(k.GetQueues(), ", ") }},
 	{"kinds", func(k *fairlanev1.Key) string { return strings.Join(k.GetKinds(), ", ") }},
 	{"allow_pause", func(k *fairlanev1.Key) string { return map[bool]string{true: "true"}[k.GetAllowPause()] }},
+	{"allow_children", func(k *fairlanev1.Key) string { return map[bool]string{true: "true"}[k.GetAllowChildren()] }},
 	{"max_slots", func(k *fairlanev1.Key) string { return numberOrNone(k.GetMaxSlots()) }},
 }, quotaFields(), []keyField{
 	{"calls_per_second", func(k *fairlanev1.Key) string { return numberOrNone(k.GetCallsPerSecond()) }},
@@ -112,7 +113,7 @@ type keyFlags struct {
 	roles, users, queues, kinds  []string
 	maxSlots, callsPerSecond     int64
 	prefix, expires, description string
-	allowPause                   bool
+	allowPause, allowChildren    bool
 }
 
 func (f *keyFlags) add(cmd *cobra.Command) {
@@ -123,6 +124,7 @@ func (f *keyFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.queues, "queue", nil, "`queues` whose jobs the key may enqueue, see, change or run (a new key defaults to all)")
 	flags.StringSliceVar(&f.kinds, "kind", nil, "`kinds` of jobs that the key may enqueue, see, change or run (a new key defaults to all)")
 	flags.BoolVar(&f.allowPause, "allow-pause", false, "let a client key with a prefix pause and resume its queues; --allow-pause=false removes the permission")
+	flags.BoolVar(&f.allowChildren, "allow-children", false, "let a worker key enqueue children of the jobs that it runs; --allow-children=false removes the permission")
 	flags.Int64Var(&f.maxSlots, "max-slots", 0, "maximum total slots across the key's workers; 0 means no limit")
 	for _, q := range keyQuotas {
 		flags.String(q.flag(), "", q.usage+"; 0 means no limit")
@@ -135,7 +137,8 @@ func (f *keyFlags) add(cmd *cobra.Command) {
 // anyGiven reports whether a flag that describes a key is set.
 func (f *keyFlags) anyGiven(cmd *cobra.Command) bool {
 	given := cmd.Flags().Changed
-	return slices.ContainsFunc([]string{"role", "prefix", "user", "queue", "kind", "allow-pause", "max-slots", "calls-per-second", "expires", "description"}, given) ||
+	return slices.ContainsFunc([]string{"role", "prefix", "user", "queue", "kind", "allow-pause", "allow-children",
+		"max-slots", "calls-per-second", "expires", "description"}, given) ||
 		slices.ContainsFunc(keyQuotas, func(q keyQuota) bool { return given(q.flag()) })
 }
 
@@ -187,6 +190,7 @@ func (f *keyFlags) apply(cmd *cobra.Command, k *fairlanev1.Key) (err error) {
 		{"queue", func() { k.Queues = list(f.queues) }},
 		{"kind", func() { k.Kinds = list(f.kinds) }},
 		{"allow-pause", func() { k.AllowPause = f.allowPause }},
+		{"allow-children", func() { k.AllowChildren = f.allowChildren }},
 		{"max-slots", func() { k.MaxSlots = f.maxSlots }},
 		{"calls-per-second", func() { k.CallsPerSecond = f.callsPerSecond }},
 		{"description", func() { k.Description = f.description }},
@@ -218,6 +222,9 @@ users. Restrictions and quotas have no effect on an operator or admin key. An em
 
 With --allow-pause, a client key with a prefix can pause and resume its own queues. It cannot change
 their settings, or resume a queue that an operator paused.
+
+With --allow-children, a worker key can enqueue children of the jobs that it runs, without the client
+role. Each child must be within the restrictions of this key and of the key that enqueued its parent.
 
 To create a cluster's first admin key, or to replace a lost one, run this command with --data on a
 node's machine.`,

@@ -35,6 +35,7 @@ type declaredKey struct {
 	CallsPerSecond int64    `toml:"calls_per_second"`
 	Prefix         *string  `toml:"prefix"`
 	AllowPause     bool     `toml:"allow_pause"`
+	AllowChildren  bool     `toml:"allow_children"`
 	Expires        *string  `toml:"expires"`
 	Description    string   `toml:"description"`
 	SHA256         string   `toml:"sha256"`
@@ -64,7 +65,7 @@ func (d *declaredKey) restrict(k *fairlanev1.Key, bad func(format string, args .
 		}
 	}
 	k.Users, k.Queues, k.Kinds, k.MaxSlots, k.CallsPerSecond = d.Users, d.Queues, d.Kinds, d.MaxSlots, d.CallsPerSecond
-	k.AllowPause = d.AllowPause
+	k.AllowPause, k.AllowChildren = d.AllowPause, d.AllowChildren
 	if d.Prefix != nil {
 		k.Prefix = *d.Prefix
 	}
@@ -91,7 +92,7 @@ func (d *declaredKey) restrict(k *fairlanev1.Key, bad func(format string, args .
 // declaredFields of a key, as a file has them.
 var declaredFields = []string{
 	"name", "roles", "prefix", "users", "queues", "kinds", "max_slots", "max_jobs", "max_bytes", "max_idempotency_keys", "max_queues", "max_schedules",
-	"max_sessions", "max_users", "max_new_users_per_minute", "calls_per_second", "expires", "description", "sha256", "allow_pause",
+	"max_sessions", "max_users", "max_new_users_per_minute", "calls_per_second", "expires", "description", "sha256", "allow_pause", "allow_children",
 }
 
 func newKeyApplyCmd(a *app) *cobra.Command {
@@ -109,8 +110,8 @@ keys that already match are left unchanged.
   roles = ["client"]
   users = ["*"]
 
-Each key can also have prefix, queues, kinds, allow_pause, max_slots, calls_per_second, expires (a
-date or time), description, sha256, and the quotas max_jobs, max_bytes (such as "64MiB"),
+Each key can also have prefix, queues, kinds, allow_pause, allow_children, max_slots, calls_per_second,
+expires (a date or time), description, sha256, and the quotas max_jobs, max_bytes (such as "64MiB"),
 max_idempotency_keys, max_queues, max_schedules, max_sessions, max_users and max_new_users_per_minute.
 An empty restriction, such as queues = [], is refused: omit it to allow everything.
 

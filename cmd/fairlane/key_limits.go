@@ -146,12 +146,15 @@ func (a *app) tryKey(ctx context.Context, put *fairlanev1.PutKeyRequest) (*fairl
 	if err == nil && res.GetKey().GetAllowPause() != put.GetKey().GetAllowPause() {
 		return nil, errors.New(compat.AllowPauseTooOld)
 	}
+	if err == nil && res.GetKey().GetAllowChildren() != put.GetKey().GetAllowChildren() {
+		return nil, errors.New(compat.AllowChildrenTooOld)
+	}
 	return res, err
 }
 
 // checkKeySupported returns an error if the cluster would ignore a part of the key.
 func (a *app) checkKeySupported(ctx context.Context, put *fairlanev1.PutKeyRequest) (err error) {
-	if put.GetKey().GetPrefix() != "" || put.GetKey().GetQuota() != nil || put.GetKey().GetAllowPause() {
+	if put.GetKey().GetPrefix() != "" || put.GetKey().GetQuota() != nil || put.GetKey().GetAllowPause() || put.GetKey().GetAllowChildren() {
 		_, err = a.tryKey(ctx, put)
 	}
 	return err

@@ -26,7 +26,7 @@ func newRunEnqueueCmd(a *app) *cobra.Command {
 the options are those of "fairlane enqueue", and the child belongs to the job's user. Nothing is
 printed. Every attempt must run this command, and then "fairlane run wait NAME" before it succeeds.
 
-If the worker uses an API key, it needs --pass-api-key, and the key needs the client role too.`,
+If the worker uses an API key, it needs --pass-api-key, and the key needs --allow-children.`,
 		Example: `  fairlane run enqueue cover draw '{"prompt":"a fox"}' --queue gpu
   fairlane run enqueue upload publish --after cover`,
 	}
@@ -58,7 +58,8 @@ If the worker uses an API key, it needs --pass-api-key, and the key needs the cl
 		if err != nil {
 			return usagef("the child's kind or one of its options is not valid UTF-8")
 		}
-		_, err = a.askWorker(cmd, resume.Request{Op: resume.Enqueue, Name: []byte(args[0]), Value: encoded, Children: *after}, nil)
+		_, err = a.askWorker(cmd, resume.Request{Op: resume.Enqueue, Name: []byte(args[0]), Value: encoded, Children: *after,
+			HasPriority: cmd.Flags().Changed("priority")}, nil)
 		return err
 	}
 	return cmd

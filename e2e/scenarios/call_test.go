@@ -138,7 +138,7 @@ func (c *call) once(ctx context.Context, i int) (any, error) {
 }
 
 // authenticate gives a new client the key of its "role", and a worker a client with the worker's
-// key. The default role is client; "none" sends no key. A worker that "enqueues" gets both roles.
+// key. The default role is client; "none" sends no key. A worker that "enqueues" gets allow_children.
 func (c *call) authenticate(ctx context.Context, with map[string]any) error {
 	switch {
 	case c.name == "client":

@@ -16,7 +16,7 @@ type route struct {
 	endpoints []string
 	toNode    map[*harness.Node]string // for scenarios that address one node
 	env       []string
-	parentKey string // has the roles worker and client, so that handlers can enqueue children
+	parentKey string // has only the role worker, and allow_children
 }
 
 // startCluster starts a cluster. With -proxy, one proxy balances over all nodes, and each node has
@@ -27,7 +27,7 @@ func startCluster(t *testing.T, clock string) (*harness.Cluster, route) {
 	via := route{endpoints: cluster.Addresses(), toNode: map[*harness.Node]string{}}
 	var err error
 	via.parentKey, err = cluster.PutKey(t.Context(), &fairlanev1.Key{
-		Name: "parent", Roles: []fairlanev1.Role{fairlanev1.Role_ROLE_WORKER, fairlanev1.Role_ROLE_CLIENT}, Users: []string{"*"}, CallsPerSecond: -1,
+		Name: "parent", Roles: []fairlanev1.Role{fairlanev1.Role_ROLE_WORKER}, AllowChildren: true, Users: []string{"*"}, CallsPerSecond: -1,
 	})
 	if err == nil {
 		_, err = cluster.Digests(t.Context()) // Every node must know the key.

@@ -112,6 +112,9 @@ const AddLimitTooOld = "adding a limit to a job requires format version 9, but a
 // AllowPauseTooOld is the message for a node that does not know Key.allow_pause.
 var AllowPauseTooOld = tooOld("allow_pause on an API key", 9)
 
+// AllowChildrenTooOld is the message for a node that does not know Key.allow_children.
+var AllowChildrenTooOld = tooOld("allow_children on an API key", 10)
+
 // RejectsUpdate reports whether the metadata of an error say that a node does not know a field of a JobUpdate.
 func RejectsUpdate(metadata map[string]string) bool {
 	return metadata["field"] == "update" && metadata["value"] == "using a field that this node does not support"

@@ -66,6 +66,9 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	case fsm.BoundDependency:
 		return briefDependency(a, c)
 	case fsm.BoundChildren:
+		if quota := awaitedQuota(a); quota != "" {
+			return "waiting for room under " + quota
+		}
 		return fmt.Sprintf("waiting for %d of %s", c.Value, countText(c.Most, "child", "children"))
 	case fsm.BoundSignal:
 		return fmt.Sprintf("waiting for signal %q", c.Signal)

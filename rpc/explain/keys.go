@@ -46,6 +46,9 @@ func putKey(p *logv1.PutKey) string {
 		if key.GetPrefix() != "" {
 			line += "; prefix " + name(key.GetPrefix())
 		}
+		if key.GetAllowChildren() {
+			line += "; can enqueue children"
+		}
 		if key.GetAllowPause() {
 			line += "; can pause its queues"
 		}

@@ -17,7 +17,7 @@ func suspendedText(a *fsm.WhyAnswer) string {
 	for _, c := range a.Constraints {
 		switch c.Kind {
 		case fsm.BoundChildren:
-			waits = append(waits, childrenText(c))
+			waits = append(waits, childrenText(a, c))
 		case fsm.BoundSignal:
 			waits, commands = append(waits, signalText(a, c)), append(commands, signalCommand(a, c.Signal))
 		case fsm.BoundScheduled:
@@ -37,7 +37,23 @@ func suspendedText(a *fsm.WhyAnswer) string {
 	return text + "." + blockerText(a)
 }
 
-func childrenText(c fsm.Constraint) string {
+// awaitedQuota describes the quota for which a job is suspended, or is empty.
+func awaitedQuota(a *fsm.WhyAnswer) string {
+	switch q := a.Job.GetResume().GetSuspension().GetQuota(); q.GetOf() {
+	case "user":
+		return "its user's quota"
+	case "queue":
+		return "the quota of queue " + q.GetName()
+	case "key":
+		return "the quota of API key " + q.GetName()
+	}
+	return ""
+}
+
+func childrenText(a *fsm.WhyAnswer, c fsm.Constraint) string {
+	if quota := awaitedQuota(a); quota != "" {
+		return "it waits until " + quota + " has room for its next child"
+	}
 	if c.Most == 1 {
 		return "it waits for its child"
 	}
@@ -61,7 +77,9 @@ func resumeStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known bool
 	switch by := byText(step.GetBy()); step.GetKind() {
 	case logv1.StepKind_STEP_KIND_SUSPENDED:
 		wait := "its children"
-		if step.GetUntilMs() != 0 {
+		if step.GetReason() == logv1.Reason_REASON_QUOTA_EXCEEDED {
+			wait = "room under a quota"
+		} else if step.GetUntilMs() != 0 {
 			wait = "a signal or a sleep until " + instantText(step.GetUntilMs(), a.ClockMs)
 		}
 		return fmt.Sprintf("attempt %d suspended the job to wait for %s; this does not count toward max_attempts", step.GetAttempt(), wait), true

@@ -163,6 +163,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 	case logv1.StepKind_STEP_KIND_DELAYED:
 		return "enqueued" + byText(step.GetBy()) + ", delayed until " + instantText(step.GetUntilMs(), a.ClockMs)
 	case logv1.StepKind_STEP_KIND_DUE:
+		if step.GetReason() == logv1.Reason_REASON_QUOTA_EXCEEDED {
+			return "its wait for room under a quota ended, and the job is now pending"
+		}
 		return "became due and is now pending"
 	case logv1.StepKind_STEP_KIND_CLAIMED:
 		return fmt.Sprintf("claimed by %s lane %d, %s", worker, step.GetLane(), attempt)
@@ -267,7 +270,7 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	case fsm.BoundDependency:
 		return dependencyText(a, c)
 	case fsm.BoundChildren:
-		return childrenText(c)
+		return childrenText(a, c)
 	case fsm.BoundSignal:
 		return signalText(a, c)
 	case fsm.BoundNoResumingWorker:
@@ -378,6 +381,9 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 		}
 		return countText(c.Value, "prerequisite", "prerequisites") + " must finish"
 	case fsm.ChangeChildren:
+		if quota := awaitedQuota(a); quota != "" {
+			return "other jobs must finish, or an operator must raise " + quota
+		}
 		return countText(c.Value, "child", "children") + " must finish"
 	case fsm.ChangeSignal:
 		return fmt.Sprintf("send the signal (%s), or wait until it times out at %s", signalCommand(a, c.Signal), instantText(c.UntilMs, a.ClockMs))

@@ -274,6 +274,12 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == NotPermitted && values["team_key"] != "" {
 		rest = allowPauseTemplate
 	}
+	if e.Reason == OutsideKey && values["field"] == "role" && strings.Contains(values["value"], "client") && values["fence"] != "" {
+		rest = allowChildrenTemplate
+	}
+	if e.Reason == NotYours && values["what"] == "children" {
+		rest = revokedParentKeyTemplate
+	}
 	if e.Reason == NotYours && values["what"] == "pause" {
 		rest = operatorPauseTemplate
 	}

@@ -806,6 +806,7 @@ export interface Key {
   prefix?: string;
   quota?: KeyQuota;
   allowPause?: boolean;
+  allowChildren?: boolean;
   secrets?: KeySecret[];
   createdMs?: string;
   createdBy?: string;
@@ -1671,6 +1672,7 @@ export interface Suspension {
   sinceMs?: string;
   otherSignals?: string[];
   sleep?: string;
+  quota?: string;
 }
 
 export interface Tick {

@@ -143,8 +143,10 @@ export function Keys() {
   );
 }
 
-const rolesText = ({ roles = [], allowPause }: Key): string =>
-  roles.map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ") + (allowPause ? ", can pause" : "");
+const rolesText = ({ roles = [], allowPause, allowChildren }: Key): string =>
+  roles.map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ") +
+  (allowPause ? ", can pause" : "") +
+  (allowChildren ? ", can enqueue children" : "");
 
 /** Quotas shows how much of each of its quotas a key uses. Quotas do not apply to a key without usage. */
 function Quotas({ of: { name, quota, usage } }: { of: Key }) {
@@ -235,15 +237,24 @@ function NewKey({ done }: { done: () => void }) {
     [users, setUsers] = useState(""),
     [prefixText, setPrefix] = useState(prefixFilter),
     [wantsPause, setPause] = useState(false),
+    [wantsChildren, setChildren] = useState(false),
     [secret, setSecret] = useState("");
   const canHavePrefix = role !== "operator" && role !== "admin",
     prefix = canHavePrefix ? prefixText.trim() : "",
     canPause = role === "client" && !!prefix,
-    allowPause = canPause && wantsPause;
+    allowPause = canPause && wantsPause,
+    allowChildren = role === "worker" && wantsChildren;
   const named = users.split(/[\s,]+/).filter(Boolean);
   const make = async (): Promise<void> => {
     // The secret is made here: if the answer is lost, it is still known, and tells whether the key was made.
-    const key = { name, roles: ["ROLE_" + role.toUpperCase()], users: named, prefix, allowPause },
+    const key = {
+        name,
+        roles: ["ROLE_" + role.toUpperCase()],
+        users: named,
+        prefix,
+        allowPause,
+        ...(allowChildren && { allowChildren }),
+      },
       fresh = newSecret();
     try {
       await set("KeyService/PutKey", { key, createOnly: true, secretSha256: sha256(fresh) });
@@ -286,6 +297,12 @@ function NewKey({ done }: { done: () => void }) {
           <input value={prefixText} onInput={(event) => setPrefix(event.currentTarget.value)} />
         </label>
       )}
+      {role === "worker" && (
+        <label class="check">
+          <input type="checkbox" checked={wantsChildren} onChange={() => setChildren(!wantsChildren)} />
+          <span>Allow it to enqueue children of the jobs that it runs</span>
+        </label>
+      )}
       {canPause && (
         <label class="check">
           <input type="checkbox" checked={wantsPause} onChange={() => setPause(!wantsPause)} />
@@ -298,6 +315,7 @@ function NewKey({ done }: { done: () => void }) {
           ...named.map((user) => `--user ${shell(user)}`),
           ...(prefix ? [`--prefix ${shell(prefix)}`] : []),
           ...(allowPause ? ["--allow-pause"] : []),
+          ...(allowChildren ? ["--allow-children"] : []),
         ].join(" ")}
       />
       <div>

@@ -55,7 +55,7 @@ type newJob struct {
 	JSON           string            `json:"json"`
 	Queue          string            `json:"queue"`
 	User           string            `json:"user"`
-	Priority       int32             `json:"priority"`
+	Priority       *int32            `json:"priority"`
 	MemoryBytes    uint64            `json:"memoryBytes"`
 	DelayMs        int64             `json:"delayMs"`
 	RunAtMs        int64             `json:"runAtMs"`
@@ -98,7 +98,9 @@ func (j newJob) new() fairlane.NewJob {
 	}
 	add(j.Queue != "", fairlane.To(j.Queue))
 	add(j.User != "", fairlane.AsUser(j.User))
-	add(j.Priority != 0, fairlane.Priority(j.Priority))
+	if j.Priority != nil {
+		add(true, fairlane.Priority(*j.Priority))
+	}
 	add(j.MemoryBytes != 0, fairlane.Memory(j.MemoryBytes))
 	add(j.DelayMs != 0, fairlane.Delay(ms(j.DelayMs)))
 	add(j.RunAtMs != 0, fairlane.RunAt(time.UnixMilli(j.RunAtMs)))

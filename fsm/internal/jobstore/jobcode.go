@@ -56,7 +56,8 @@ const (
 	withPrerequisites
 	withLineage
 	withResume
-	withRare // a logv1.JobRecord with the remaining fields
+	withRare    // a logv1.JobRecord with the remaining fields
+	withArrival // a number, which precedes the messages
 )
 
 const (
@@ -235,12 +236,16 @@ func (w *recordWriter) others(r *Record) {
 	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
 	rare := j.Progress != nil || j.Trace != nil || r.Earlier != nil || r.Errors != nil || j.AffinityIgnored || strange
-	if j.Limits == nil && j.Prerequisites == nil && j.Lineage == nil && j.Resume == nil && !rare {
+	if j.Limits == nil && j.Prerequisites == nil && j.Lineage == nil && j.Resume == nil && j.Arrival == 0 && !rare {
 		return
 	}
 	w.has |= 1 << hasOthers
 	at := len(w.data)
 	w.data = append(w.data, 0)
+	if j.Arrival != 0 {
+		w.data[at] |= withArrival
+		w.data = binary.AppendUvarint(w.data, j.Arrival)
+	}
 	if j.Limits != nil {
 		w.message(at, withLimits, j.Limits)
 	}
@@ -396,7 +401,7 @@ func (p *jobPage) decode(data []byte, into *Record, finish *logv1.FinishRecord) 
 	into.Steps = r.bytes(hasSteps)
 	into.Finish = r.finish(finish, j.Fence)
 	into.Exclusions, into.Earlier, j.Limits, j.Progress, j.Trace, j.AffinityIgnored = nil, nil, nil, nil, nil, false
-	if into.Errors, j.Prerequisites, j.Lineage, j.Resume = nil, nil, nil, nil; r.is(hasOthers) {
+	if into.Errors, j.Prerequisites, j.Lineage, j.Resume, j.Arrival = nil, nil, nil, nil, 0; r.is(hasOthers) {
 		r.others(into)
 	}
 }
@@ -431,6 +436,9 @@ func (r *recordReader) finish(room *logv1.FinishRecord, jobFence uint64) *logv1.
 
 func (r *recordReader) others(into *Record) {
 	j, with := into.Job, r.next()
+	if with&withArrival != 0 {
+		j.Arrival = r.next()
+	}
 	if with&withLimits != 0 {
 		j.Limits = &logv1.Limits{}
 		r.message(j.Limits)

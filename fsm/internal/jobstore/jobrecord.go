@@ -67,7 +67,8 @@ func appendJob(b []byte, j *logv1.Job) []byte {
 	b = wire.AppendText(b, 36, j.CancelledBy)
 	b = wire.AppendNumber(b, 37, uint64(j.Rounding))
 	b = wire.AppendNumber(b, 38, uint64(j.StartByMs))
-	return wire.AppendFlag(b, 44, j.ValuesDropped)
+	b = wire.AppendFlag(b, 44, j.ValuesDropped)
+	return wire.AppendNumber(b, 45, j.Arrival)
 }
 
 // ReadJobRecord decodes a job record faster than protobuf does, since a snapshot may have millions. It returns
@@ -148,6 +149,8 @@ func readJob(data []byte, j *logv1.Job, names *RecentNames) bool {
 			j.StartByMs = int64(f.number)
 		case 44<<3 | varintField:
 			j.ValuesDropped = f.number != 0
+		case 45<<3 | varintField:
+			j.Arrival = f.number
 		default:
 			f.odd = true
 		}

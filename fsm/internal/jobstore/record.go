@@ -59,6 +59,7 @@ func JobBytes(j *logv1.Job) int64 {
 	}
 	if r := j.Resume; r != nil {
 		n += resumeOverhead + len(r.Name) + len(r.Suspension.GetSignal()) + costOverhead*len(r.Costs)
+		n += len(r.FullQuota.GetName()) + len(r.Suspension.GetQuota().GetName())
 		if r.Suspension.GetRecorded() {
 			n += waitBytes(r.Suspension)
 		}
@@ -140,7 +141,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
 	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
 	to.AffinityIgnored, to.Prerequisites, to.Lineage, to.Resume = j.AffinityIgnored, j.Prerequisites, j.Lineage, j.Resume
-	to.ValuesDropped = j.ValuesDropped
+	to.ValuesDropped, to.Arrival = j.ValuesDropped, j.Arrival
 }
 
 // OwnRecord is a record and its job in one allocation.

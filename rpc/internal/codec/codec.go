@@ -17,6 +17,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // Connect gives codecs no way to put details into an error: what Unmarshal returns becomes a bare "unmarshal message: ...".
@@ -79,6 +81,8 @@ func (JSON) Unmarshal(data []byte, message any) error {
 	}
 	if err := protojson.Unmarshal(data, msg); err != nil {
 		setUnreadable(msg, err)
+	} else if r, ok := msg.(*v1.EnqueueChildrenRequest); ok {
+		markChildPriorities(data, r)
 	}
 	return nil
 }

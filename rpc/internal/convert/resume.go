@@ -29,7 +29,8 @@ func SuspensionAnswer(s *logv1.Suspension) *v1.Suspension {
 	if s == nil {
 		return nil
 	}
-	return &v1.Suspension{Signal: s.GetSignal(), SinceMs: s.GetSinceMs(), OtherSignals: s.GetOtherSignals(), Sleep: s.GetSleep()}
+	return &v1.Suspension{Signal: s.GetSignal(), SinceMs: s.GetSinceMs(), OtherSignals: s.GetOtherSignals(), Sleep: s.GetSleep(),
+		Quota: s.GetQuota().GetOf()}
 }
 
 // CheckpointAnswer shows a checkpoint without its value and output.

@@ -524,9 +524,8 @@ class WorkerTest(OnCluster, ProgramTest):
         job = self.play(resumable.many_children, user=self.queue, labels={"count": "5"}, max_attempts=1)
         self.assertEqual((job.wait(PATIENCE), job.get().children.total), (10, 5))
         self.operator().set_user(self.queue, max_jobs=1)
-        job = self.play(resumable.many_children, user=self.queue, labels={"count": "1"}, max_attempts=2)
-        info = self.failure(job)
-        self.assertEqual((info.attempt, info.error.partition(":")[0]), (2, "fairlane.QuotaExceeded"))
+        job = self.play(resumable.many_children, user=self.queue, labels={"count": "1"}, max_attempts=1)
+        self.assertEqual((job.wait(PATIENCE), job.get().children.total), (0, 1))
 
     def test_a_save_is_resent_while_a_quota_rejects_it(self):
         rejections = [FairlaneError("STATE_FULL", "full"), FairlaneError("QUOTA_EXCEEDED", "used up")]

@@ -47,6 +47,8 @@ type Request struct {
 	Within string `json:"within,omitempty"`
 	// Value is a step's or a cursor's value, or a child as an encoded NewJob.
 	Value []byte `json:"value,omitempty"`
+	// HasPriority says that a new child does not inherit its priority, even if that is 0.
+	HasPriority bool `json:"hasPriority,omitempty"`
 	// Children are the children to wait for, or the siblings that a new child runs after.
 	Children []string      `json:"children,omitempty"`
 	Timeout  time.Duration `json:"timeout,omitempty"`

@@ -274,6 +274,9 @@ func (s *Server) enqueue(ctx context.Context, name string, req Request) error {
 		return err
 	}
 	options := []fairlane.EnqueueOption{func(j *fairlanev1.NewJob) { proto.Merge(j, given) }}
+	if req.HasPriority {
+		options = append(options, fairlane.Priority(given.GetPriority()))
+	}
 	if len(siblings) > 0 {
 		after := make([]fairlane.JobRef, len(siblings))
 		for i, sibling := range siblings {

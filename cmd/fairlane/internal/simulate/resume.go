@@ -37,7 +37,8 @@ func (e *engine) enqueueChildren(t *task) error {
 			e.refuse(one.id)
 			continue
 		}
-		c := &logv1.EnqueueChildren{Session: t.session, Fence: t.fence, Children: []*logv1.NewChild{{Name: one.GetName(), Job: job}}}
+		c := &logv1.EnqueueChildren{Session: t.session, Fence: t.fence,
+			Children: []*logv1.NewChild{{Name: one.GetName(), Job: job, HasPriority: one.GetHasPriority()}}}
 		results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_EnqueueChildren{EnqueueChildren: c}}})
 		if err != nil {
 			return err

@@ -1969,14 +1969,16 @@ func (x *Children) GetCancelled() uint64 {
 // Suspension says what a suspended job waits for.
 type Suspension struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// signal is the name of a signal, the one that times out first. If it and sleep are empty, the job
-	// waits for children. The job's due_ms is its earliest deadline.
+	// signal is the name of a signal, the one that times out first. If it, sleep and quota are empty,
+	// the job waits for children. The job's due_ms is its earliest deadline.
 	Signal  string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
 	SinceMs int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	// other_signals names up to 7 more signals that would resume the job.
 	OtherSignals []string `protobuf:"bytes,3,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	// sleep is the name of the sleep that ends first.
-	Sleep         string `protobuf:"bytes,4,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	Sleep string `protobuf:"bytes,4,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	// quota is user, queue or key if the job waits until that quota has room for its next child.
+	Quota         string `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2035,6 +2037,13 @@ func (x *Suspension) GetOtherSignals() []string {
 func (x *Suspension) GetSleep() string {
 	if x != nil {
 		return x.Sleep
+	}
+	return ""
+}
+
+func (x *Suspension) GetQuota() string {
+	if x != nil {
+		return x.Quota
 	}
 	return ""
 }
@@ -5748,13 +5757,14 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tsucceeded\x18\x03 \x01(\x04R\tsucceeded\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1b\n" +
 	"\ttimed_out\x18\x05 \x01(\x04R\btimedOut\x12\x1c\n" +
-	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\"z\n" +
+	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\"\x90\x01\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
 	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12#\n" +
 	"\rother_signals\x18\x03 \x03(\tR\fotherSignals\x12\x14\n" +
-	"\x05sleep\x18\x04 \x01(\tR\x05sleep\"U\n" +
+	"\x05sleep\x18\x04 \x01(\tR\x05sleep\x12\x14\n" +
+	"\x05quota\x18\b \x01(\tR\x05quota\"U\n" +
 	"\bProgress\x12\x1a\n" +
 	"\bfraction\x18\x01 \x01(\x01R\bfraction\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x13\n" +

@@ -118,6 +118,10 @@ type Key struct {
 	// allow_pause lets a client key with a prefix pause and resume its queues. It cannot resume a
 	// queue that an operator paused. It requires format version 9.
 	AllowPause bool `protobuf:"varint,17,opt,name=allow_pause,json=allowPause,proto3" json:"allow_pause,omitempty"`
+	// allow_children lets a worker key without the client role enqueue children of the jobs that it runs,
+	// within its own restrictions and those of the key that enqueued the parent. It requires format
+	// version 10.
+	AllowChildren bool `protobuf:"varint,19,opt,name=allow_children,json=allowChildren,proto3" json:"allow_children,omitempty"`
 	// The remaining fields are set by the cluster.
 	Secrets   []*KeySecret `protobuf:"bytes,11,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	CreatedMs int64        `protobuf:"varint,12,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
@@ -249,6 +253,13 @@ func (x *Key) GetQuota() *KeyQuota {
 func (x *Key) GetAllowPause() bool {
 	if x != nil {
 		return x.AllowPause
+	}
+	return false
+}
+
+func (x *Key) GetAllowChildren() bool {
+	if x != nil {
+		return x.AllowChildren
 	}
 	return false
 }
@@ -1690,7 +1701,7 @@ var File_fairlane_v1_key_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\n" +
-	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xc9\x04\n" +
+	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xf0\x04\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x11.fairlane.v1.RoleR\x05roles\x12\x14\n" +
@@ -1707,7 +1718,8 @@ const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\x06prefix\x18\x0f \x01(\tR\x06prefix\x12+\n" +
 	"\x05quota\x18\x10 \x01(\v2\x15.fairlane.v1.KeyQuotaR\x05quota\x12\x1f\n" +
 	"\vallow_pause\x18\x11 \x01(\bR\n" +
-	"allowPause\x120\n" +
+	"allowPause\x12%\n" +
+	"\x0eallow_children\x18\x13 \x01(\bR\rallowChildren\x120\n" +
 	"\asecrets\x18\v \x03(\v2\x16.fairlane.v1.KeySecretR\asecrets\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\f \x01(\x03R\tcreatedMs\x12\x1d\n" +

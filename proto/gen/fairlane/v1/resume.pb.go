@@ -1320,7 +1320,10 @@ type NewChild struct {
 	// job gets the parent's user and, unless it has one, the parent's trace context. It can list only
 	// siblings in after. It cannot have an idempotency key, or the options batch, open, unique,
 	// after_positions and callback.
-	Job           *NewJob `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	Job *NewJob `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	// has_priority says that a job.priority of 0 is intended. Otherwise such a child inherits its parent's
+	// priority, since format version 10. In JSON, it is enough to include job.priority.
+	HasPriority   bool `protobuf:"varint,3,opt,name=has_priority,json=hasPriority,proto3" json:"has_priority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1369,6 +1372,13 @@ func (x *NewChild) GetJob() *NewJob {
 	return nil
 }
 
+func (x *NewChild) GetHasPriority() bool {
+	if x != nil {
+		return x.HasPriority
+	}
+	return false
+}
+
 type EnqueueChildrenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ids has the first ID of each child, in request order. It ends before the first child that was
@@ -1376,7 +1386,8 @@ type EnqueueChildrenResponse struct {
 	Ids   []uint64   `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
 	Error *ErrorBody `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// unfinished is the number of the job's children that have not ended. If error is about a quota and
-	// this is not 0, the job can wait for its children and then continue.
+	// this is not 0, the job can suspend itself as if for its children, and then continue. For a job that
+	// has none but can wait for room under the quota, it is 1.
 	Unfinished    uint64    `protobuf:"varint,3,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
 	Position      *Position `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1905,10 +1916,11 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +
-	"\bchildren\x18\x03 \x03(\v2\x15.fairlane.v1.NewChildR\bchildren\"E\n" +
+	"\bchildren\x18\x03 \x03(\v2\x15.fairlane.v1.NewChildR\bchildren\"h\n" +
 	"\bNewChild\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
-	"\x03job\x18\x02 \x01(\v2\x13.fairlane.v1.NewJobR\x03job\"\xac\x01\n" +
+	"\x03job\x18\x02 \x01(\v2\x13.fairlane.v1.NewJobR\x03job\x12!\n" +
+	"\fhas_priority\x18\x03 \x01(\bR\vhasPriority\"\xac\x01\n" +
 	"\x17EnqueueChildrenResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x04R\x03ids\x12,\n" +
 	"\x05error\x18\x02 \x01(\v2\x16.fairlane.v1.ErrorBodyR\x05error\x12\x1e\n" +

@@ -2942,7 +2942,9 @@ type Resume struct {
 	// Since rules 10.
 	Replay *Replay `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
 	// finishing: the job continues while others are postponed, because checkpoints are short of space.
-	Finishing     bool `protobuf:"varint,15,opt,name=finishing,proto3" json:"finishing,omitempty"`
+	Finishing bool `protobuf:"varint,15,opt,name=finishing,proto3" json:"finishing,omitempty"`
+	// full_quota rejected a child while the job had no unfinished ones. A suspension clears it.
+	FullQuota     *FullQuota `protobuf:"bytes,20,opt,name=full_quota,json=fullQuota,proto3" json:"full_quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3082,6 +3084,13 @@ func (x *Resume) GetFinishing() bool {
 	return false
 }
 
+func (x *Resume) GetFullQuota() *FullQuota {
+	if x != nil {
+		return x.FullQuota
+	}
+	return nil
+}
+
 // Replay is what a job needs to take the same path again.
 type Replay struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3204,7 +3213,9 @@ type Suspension struct {
 	ForChildren bool     `protobuf:"varint,6,opt,name=for_children,json=forChildren,proto3" json:"for_children,omitempty"`
 	Watched     []uint64 `protobuf:"varint,7,rep,packed,name=watched,proto3" json:"watched,omitempty"`
 	// session suspended the job.
-	Session       uint64 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
+	Session uint64 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
+	// quota: the job waits until this accepts a child. Its due_ms is when that is checked again.
+	Quota         *FullQuota `protobuf:"bytes,12,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3295,6 +3306,83 @@ func (x *Suspension) GetSession() uint64 {
 	return 0
 }
 
+func (x *Suspension) GetQuota() *FullQuota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+// FullQuota is a quota that rejected a child in an attempt of its parent. Since rules 10.
+type FullQuota struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// of is user, queue or key.
+	Of            string `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	ChildBytes    int64  `protobuf:"varint,3,opt,name=child_bytes,json=childBytes,proto3" json:"child_bytes,omitempty"`
+	Attempt       int32  `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FullQuota) Reset() {
+	*x = FullQuota{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FullQuota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FullQuota) ProtoMessage() {}
+
+func (x *FullQuota) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FullQuota.ProtoReflect.Descriptor instead.
+func (*FullQuota) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *FullQuota) GetOf() string {
+	if x != nil {
+		return x.Of
+	}
+	return ""
+}
+
+func (x *FullQuota) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FullQuota) GetChildBytes() int64 {
+	if x != nil {
+		return x.ChildBytes
+	}
+	return 0
+}
+
+func (x *FullQuota) GetAttempt() int32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
 type AttemptCost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       int32                  `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -3305,7 +3393,7 @@ type AttemptCost struct {
 
 func (x *AttemptCost) Reset() {
 	*x = AttemptCost{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3317,7 +3405,7 @@ func (x *AttemptCost) String() string {
 func (*AttemptCost) ProtoMessage() {}
 
 func (x *AttemptCost) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3418,7 @@ func (x *AttemptCost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptCost.ProtoReflect.Descriptor instead.
 func (*AttemptCost) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AttemptCost) GetAttempt() int32 {
@@ -3369,7 +3457,7 @@ type SaveCheckpoints struct {
 
 func (x *SaveCheckpoints) Reset() {
 	*x = SaveCheckpoints{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3381,7 +3469,7 @@ func (x *SaveCheckpoints) String() string {
 func (*SaveCheckpoints) ProtoMessage() {}
 
 func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3394,7 +3482,7 @@ func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpoints.ProtoReflect.Descriptor instead.
 func (*SaveCheckpoints) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SaveCheckpoints) GetSession() uint64 {
@@ -3499,7 +3587,7 @@ type StepCounts struct {
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3599,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3612,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StepCounts) GetPaid() uint32 {
@@ -3560,7 +3648,7 @@ type StepGrant struct {
 
 func (x *StepGrant) Reset() {
 	*x = StepGrant{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3660,7 @@ func (x *StepGrant) String() string {
 func (*StepGrant) ProtoMessage() {}
 
 func (x *StepGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3673,7 @@ func (x *StepGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepGrant.ProtoReflect.Descriptor instead.
 func (*StepGrant) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StepGrant) GetRevision() uint64 {
@@ -3630,7 +3718,7 @@ type NewWait struct {
 
 func (x *NewWait) Reset() {
 	*x = NewWait{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3642,7 +3730,7 @@ func (x *NewWait) String() string {
 func (*NewWait) ProtoMessage() {}
 
 func (x *NewWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3655,7 +3743,7 @@ func (x *NewWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
 func (*NewWait) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NewWait) GetName() string {
@@ -3709,7 +3797,7 @@ type ForgetErrors struct {
 
 func (x *ForgetErrors) Reset() {
 	*x = ForgetErrors{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3721,7 +3809,7 @@ func (x *ForgetErrors) String() string {
 func (*ForgetErrors) ProtoMessage() {}
 
 func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3734,7 +3822,7 @@ func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
 func (*ForgetErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ForgetErrors) GetRaised() []uint64 {
@@ -3755,7 +3843,7 @@ type CheckPath struct {
 
 func (x *CheckPath) Reset() {
 	*x = CheckPath{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3767,7 +3855,7 @@ func (x *CheckPath) String() string {
 func (*CheckPath) ProtoMessage() {}
 
 func (x *CheckPath) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3780,7 +3868,7 @@ func (x *CheckPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
 func (*CheckPath) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CheckPath) GetSignal() string {
@@ -3818,7 +3906,7 @@ type WaitStatus struct {
 
 func (x *WaitStatus) Reset() {
 	*x = WaitStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3918,7 @@ func (x *WaitStatus) String() string {
 func (*WaitStatus) ProtoMessage() {}
 
 func (x *WaitStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +3931,7 @@ func (x *WaitStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
 func (*WaitStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WaitStatus) GetNumber() uint64 {
@@ -3905,7 +3993,7 @@ type NewCheckpoint struct {
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4005,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4018,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -4000,7 +4088,7 @@ type EnqueueChildren struct {
 
 func (x *EnqueueChildren) Reset() {
 	*x = EnqueueChildren{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4100,7 @@ func (x *EnqueueChildren) String() string {
 func (*EnqueueChildren) ProtoMessage() {}
 
 func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4113,7 @@ func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildren.ProtoReflect.Descriptor instead.
 func (*EnqueueChildren) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EnqueueChildren) GetSession() uint64 {
@@ -4050,16 +4138,18 @@ func (x *EnqueueChildren) GetChildren() []*NewChild {
 }
 
 type NewChild struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Job           *NewJob                `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Job   *NewJob                `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	// has_priority is ignored before rules 10, in which no child inherits a priority.
+	HasPriority   bool `protobuf:"varint,3,opt,name=has_priority,json=hasPriority,proto3" json:"has_priority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4071,7 +4161,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4084,7 +4174,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NewChild) GetName() string {
@@ -4101,6 +4191,13 @@ func (x *NewChild) GetJob() *NewJob {
 	return nil
 }
 
+func (x *NewChild) GetHasPriority() bool {
+	if x != nil {
+		return x.HasPriority
+	}
+	return false
+}
+
 type SignalJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -4112,7 +4209,7 @@ type SignalJob struct {
 
 func (x *SignalJob) Reset() {
 	*x = SignalJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4221,7 @@ func (x *SignalJob) String() string {
 func (*SignalJob) ProtoMessage() {}
 
 func (x *SignalJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4234,7 @@ func (x *SignalJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJob.ProtoReflect.Descriptor instead.
 func (*SignalJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SignalJob) GetJob() uint64 {
@@ -4175,7 +4272,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4284,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4297,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Suspend) GetSignal() string {
@@ -4248,7 +4345,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4357,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4370,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -4293,7 +4390,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4402,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4415,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Label) GetKey() string {
@@ -4363,7 +4460,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4472,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4485,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NewJob) GetKind() string {
@@ -4507,7 +4604,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4519,7 +4616,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4532,7 +4629,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -4559,7 +4656,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4571,7 +4668,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4584,7 +4681,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -4611,7 +4708,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4623,7 +4720,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4636,7 +4733,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -4665,7 +4762,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4774,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4787,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4737,7 +4834,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4749,7 +4846,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4762,7 +4859,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -4882,7 +4979,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +4991,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4907,7 +5004,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -4935,7 +5032,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4947,7 +5044,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4960,7 +5057,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -4991,7 +5088,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5100,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5113,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -5060,7 +5157,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5072,7 +5169,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5085,7 +5182,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -5118,7 +5215,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5130,7 +5227,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5143,7 +5240,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Success) GetResult() []byte {
@@ -5166,7 +5263,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5178,7 +5275,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5191,7 +5288,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Failure) GetError() string {
@@ -5233,7 +5330,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5245,7 +5342,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5258,7 +5355,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -5284,7 +5381,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5296,7 +5393,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5309,7 +5406,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -5329,7 +5426,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5341,7 +5438,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5354,7 +5451,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -5380,7 +5477,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5489,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5502,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -5430,7 +5527,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5539,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5455,7 +5552,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -5496,7 +5593,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5508,7 +5605,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5521,7 +5618,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Payload) GetData() []byte {
@@ -5558,7 +5655,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5570,7 +5667,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5583,7 +5680,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -5652,7 +5749,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5761,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5774,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -5704,7 +5801,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +5813,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +5826,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -5755,7 +5852,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5767,7 +5864,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5780,7 +5877,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -5800,7 +5897,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5812,7 +5909,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5825,7 +5922,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -5845,7 +5942,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +5954,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +5967,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -5894,7 +5991,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5906,7 +6003,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5919,7 +6016,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -5977,7 +6074,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5989,7 +6086,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6002,7 +6099,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -6127,7 +6224,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6236,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6249,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -6182,7 +6279,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6194,7 +6291,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6207,7 +6304,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -6254,7 +6351,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6266,7 +6363,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,7 +6376,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -6305,7 +6402,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6414,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6427,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -6392,7 +6489,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6404,7 +6501,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6417,7 +6514,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -6446,7 +6543,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6458,7 +6555,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6471,7 +6568,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetLimit) GetName() string {
@@ -6506,7 +6603,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6518,7 +6615,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6531,7 +6628,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -6560,7 +6657,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6669,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6585,7 +6682,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -6620,7 +6717,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6632,7 +6729,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6645,7 +6742,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -6682,7 +6779,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +6791,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +6804,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetUser) GetName() string {
@@ -6744,7 +6841,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6853,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6866,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -6806,7 +6903,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6818,7 +6915,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6831,7 +6928,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetQueue) GetName() string {
@@ -6864,7 +6961,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6973,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +6986,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -6939,7 +7036,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7048,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7061,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -7144,7 +7241,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7156,7 +7253,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7266,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -7197,7 +7294,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7209,7 +7306,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7222,7 +7319,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetNode) GetId() string {
@@ -7277,7 +7374,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7386,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7399,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -7330,7 +7427,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7342,7 +7439,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7452,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NameCluster) GetId() string {
@@ -7404,7 +7501,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7416,7 +7513,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7429,7 +7526,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -7469,7 +7566,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +7578,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +7591,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Schedule) GetName() string {
@@ -7616,7 +7713,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7725,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7738,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -7695,7 +7792,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7707,7 +7804,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7817,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -7789,7 +7886,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +7898,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +7911,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -7840,7 +7937,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +7949,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7865,7 +7962,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -7889,7 +7986,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7901,7 +7998,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7914,7 +8011,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -7962,7 +8059,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7974,7 +8071,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7987,7 +8084,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -8012,7 +8109,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8024,7 +8121,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8037,7 +8134,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -8085,7 +8182,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8097,7 +8194,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8207,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -8143,7 +8240,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8155,7 +8252,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +8265,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -8252,7 +8349,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8361,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8277,7 +8374,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -8352,14 +8449,16 @@ type ApiKey struct {
 	NewUsers        int64 `protobuf:"varint,19,opt,name=new_users,json=newUsers,proto3" json:"new_users,omitempty"`
 	NewUsersSinceMs int64 `protobuf:"varint,20,opt,name=new_users_since_ms,json=newUsersSinceMs,proto3" json:"new_users_since_ms,omitempty"`
 	// allow_pause lets a client key with a prefix pause and resume its queues. Since format version 9.
-	AllowPause    bool `protobuf:"varint,21,opt,name=allow_pause,json=allowPause,proto3" json:"allow_pause,omitempty"`
+	AllowPause bool `protobuf:"varint,21,opt,name=allow_pause,json=allowPause,proto3" json:"allow_pause,omitempty"`
+	// allow_children lets a worker key enqueue children of the jobs that it runs. Since format version 10.
+	AllowChildren bool `protobuf:"varint,22,opt,name=allow_children,json=allowChildren,proto3" json:"allow_children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8470,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8483,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ApiKey) GetName() string {
@@ -8534,6 +8633,13 @@ func (x *ApiKey) GetAllowPause() bool {
 	return false
 }
 
+func (x *ApiKey) GetAllowChildren() bool {
+	if x != nil {
+		return x.AllowChildren
+	}
+	return false
+}
+
 // KeyQuota has the fields of the API's KeyQuota; 0: no limit.
 type KeyQuota struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
@@ -8551,7 +8657,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8563,7 +8669,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8576,7 +8682,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -8653,7 +8759,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8771,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8784,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -8728,7 +8834,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8740,7 +8846,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8753,7 +8859,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -8780,7 +8886,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8792,7 +8898,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8805,7 +8911,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -8825,7 +8931,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8837,7 +8943,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +8956,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *KeyUse) GetName() string {
@@ -8878,7 +8984,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8890,7 +8996,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8903,7 +9009,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Note) GetAction() string {
@@ -8929,7 +9035,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8941,7 +9047,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8954,7 +9060,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -8997,7 +9103,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9009,7 +9115,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9022,7 +9128,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -9401,7 +9507,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9413,7 +9519,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9426,7 +9532,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -9453,7 +9559,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9571,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9584,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Param) GetKey() string {
@@ -9513,7 +9619,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9631,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9538,7 +9644,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -9606,7 +9712,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9618,7 +9724,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9631,7 +9737,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -9652,7 +9758,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9664,7 +9770,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9677,7 +9783,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -9720,7 +9826,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9732,7 +9838,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9745,7 +9851,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -9822,7 +9928,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9834,7 +9940,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9847,7 +9953,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -9883,7 +9989,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9895,7 +10001,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9908,7 +10014,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -9948,7 +10054,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9960,7 +10066,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9973,7 +10079,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -9993,7 +10099,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10005,7 +10111,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10018,7 +10124,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -10049,7 +10155,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10061,7 +10167,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10074,7 +10180,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -10117,7 +10223,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10129,7 +10235,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10142,7 +10248,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -10189,7 +10295,7 @@ type SaveResult struct {
 
 func (x *SaveResult) Reset() {
 	*x = SaveResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10307,7 @@ func (x *SaveResult) String() string {
 func (*SaveResult) ProtoMessage() {}
 
 func (x *SaveResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10320,7 @@ func (x *SaveResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
 func (*SaveResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SaveResult) GetCancelled() bool {
@@ -10299,7 +10405,7 @@ type ChildrenResult struct {
 
 func (x *ChildrenResult) Reset() {
 	*x = ChildrenResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10311,7 +10417,7 @@ func (x *ChildrenResult) String() string {
 func (*ChildrenResult) ProtoMessage() {}
 
 func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10324,7 +10430,7 @@ func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChildrenResult.ProtoReflect.Descriptor instead.
 func (*ChildrenResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ChildrenResult) GetJobs() []uint64 {
@@ -10359,7 +10465,7 @@ type SignalResult struct {
 
 func (x *SignalResult) Reset() {
 	*x = SignalResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10371,7 +10477,7 @@ func (x *SignalResult) String() string {
 func (*SignalResult) ProtoMessage() {}
 
 func (x *SignalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10384,7 +10490,7 @@ func (x *SignalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalResult.ProtoReflect.Descriptor instead.
 func (*SignalResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SignalResult) GetStored() bool {
@@ -10417,7 +10523,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10429,7 +10535,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10442,7 +10548,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -10465,7 +10571,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10477,7 +10583,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10490,7 +10596,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -10525,7 +10631,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10537,7 +10643,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10550,7 +10656,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -10582,7 +10688,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10594,7 +10700,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10607,7 +10713,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -10663,7 +10769,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10675,7 +10781,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10688,7 +10794,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -10749,7 +10855,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10761,7 +10867,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10774,7 +10880,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -10798,7 +10904,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10810,7 +10916,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10823,7 +10929,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -10863,7 +10969,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10875,7 +10981,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10888,7 +10994,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -10907,7 +11013,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10919,7 +11025,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10932,7 +11038,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -10951,7 +11057,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10963,7 +11069,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10976,7 +11082,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -11042,13 +11148,15 @@ type Job struct {
 	Resume  *Resume  `protobuf:"bytes,43,opt,name=resume,proto3" json:"resume,omitempty"`
 	// values_dropped: a nearly full state removed the payload, result and output. Since rules 10.
 	ValuesDropped bool `protobuf:"varint,44,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
+	// arrival is the place that the job would have if it had not kept or inherited an earlier one, or 0.
+	Arrival       uint64 `protobuf:"varint,45,opt,name=arrival,proto3" json:"arrival,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11060,7 +11168,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11073,7 +11181,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Job) GetId() uint64 {
@@ -11384,6 +11492,13 @@ func (x *Job) GetValuesDropped() bool {
 	return false
 }
 
+func (x *Job) GetArrival() uint64 {
+	if x != nil {
+		return x.Arrival
+	}
+	return 0
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -11397,7 +11512,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11409,7 +11524,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11537,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{120}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Queue) GetName() string {
@@ -11475,7 +11590,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11487,7 +11602,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11500,7 +11615,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{121}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -11748,7 +11863,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\x8c\x04\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\xc7\x04\n" +
 	"\x06Resume\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
 	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
@@ -11768,7 +11883,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"total_cost\x18\r \x01(\x03R\ttotalCost\x12/\n" +
 	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\x12\x1c\n" +
-	"\tfinishing\x18\x0f \x01(\bR\tfinishing\"\xd6\x01\n" +
+	"\tfinishing\x18\x0f \x01(\bR\tfinishing\x129\n" +
+	"\n" +
+	"full_quota\x18\x14 \x01(\v2\x1a.fairlane.log.v1.FullQuotaR\tfullQuota\"\xd6\x01\n" +
 	"\x06Replay\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x04R\x04last\x12\x18\n" +
 	"\asettled\x18\x02 \x01(\x04R\asettled\x12\x18\n" +
@@ -11777,7 +11894,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\brenewals\x18\x05 \x01(\rR\brenewals\x12\x17\n" +
 	"\abusy_ms\x18\x06 \x01(\x03R\x06busyMs\x12\x16\n" +
 	"\x06spared\x18\a \x01(\bR\x06spared\x12!\n" +
-	"\fforgot_fence\x18\b \x01(\x04R\vforgotFence\"\xed\x01\n" +
+	"\fforgot_fence\x18\b \x01(\x04R\vforgotFence\"\x9f\x02\n" +
 	"\n" +
 	"Suspension\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
@@ -11787,7 +11904,14 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05sleep\x18\x05 \x01(\tR\x05sleep\x12!\n" +
 	"\ffor_children\x18\x06 \x01(\bR\vforChildren\x12\x18\n" +
 	"\awatched\x18\a \x03(\x04R\awatched\x12\x18\n" +
-	"\asession\x18\b \x01(\x04R\asession\";\n" +
+	"\asession\x18\b \x01(\x04R\asession\x120\n" +
+	"\x05quota\x18\f \x01(\v2\x1a.fairlane.log.v1.FullQuotaR\x05quota\"j\n" +
+	"\tFullQuota\x12\x0e\n" +
+	"\x02of\x18\x01 \x01(\tR\x02of\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +
+	"\vchild_bytes\x18\x03 \x01(\x03R\n" +
+	"childBytes\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\x05R\aattempt\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
 	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\x80\x04\n" +
@@ -11854,10 +11978,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0fEnqueueChildren\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x125\n" +
-	"\bchildren\x18\x03 \x03(\v2\x19.fairlane.log.v1.NewChildR\bchildren\"I\n" +
+	"\bchildren\x18\x03 \x03(\v2\x19.fairlane.log.v1.NewChildR\bchildren\"l\n" +
 	"\bNewChild\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
-	"\x03job\x18\x02 \x01(\v2\x17.fairlane.log.v1.NewJobR\x03job\"G\n" +
+	"\x03job\x18\x02 \x01(\v2\x17.fairlane.log.v1.NewJobR\x03job\x12!\n" +
+	"\fhas_priority\x18\x03 \x01(\bR\vhasPriority\"G\n" +
 	"\tSignalJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -12238,7 +12363,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"created_ms\x18\x03 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x04 \x01(\x03R\texpiresMs\x12\x18\n" +
-	"\asession\x18\x05 \x01(\bR\asession\"\xab\x05\n" +
+	"\asession\x18\x05 \x01(\bR\asession\"\xd2\x05\n" +
 	"\x06ApiKey\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x15.fairlane.log.v1.RoleR\x05roles\x12\x14\n" +
@@ -12266,7 +12391,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\tnew_users\x18\x13 \x01(\x03R\bnewUsers\x12+\n" +
 	"\x12new_users_since_ms\x18\x14 \x01(\x03R\x0fnewUsersSinceMs\x12\x1f\n" +
 	"\vallow_pause\x18\x15 \x01(\bR\n" +
-	"allowPause\"\xb0\x02\n" +
+	"allowPause\x12%\n" +
+	"\x0eallow_children\x18\x16 \x01(\bR\rallowChildren\"\xb0\x02\n" +
 	"\bKeyQuota\x12\x19\n" +
 	"\bmax_jobs\x18\x01 \x01(\x03R\amaxJobs\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x120\n" +
@@ -12443,7 +12569,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xd7\v\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xf1\v\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -12496,7 +12622,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\x122\n" +
 	"\alineage\x18* \x01(\v2\x18.fairlane.log.v1.LineageR\alineage\x12/\n" +
 	"\x06resume\x18+ \x01(\v2\x17.fairlane.log.v1.ResumeR\x06resume\x12%\n" +
-	"\x0evalues_dropped\x18, \x01(\bR\rvaluesDropped\"\xc6\x01\n" +
+	"\x0evalues_dropped\x18, \x01(\bR\rvaluesDropped\x12\x18\n" +
+	"\aarrival\x18- \x01(\x04R\aarrival\"\xc6\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -12657,7 +12784,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
@@ -12691,114 +12818,115 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Resume)(nil),           // 29: fairlane.log.v1.Resume
 	(*Replay)(nil),           // 30: fairlane.log.v1.Replay
 	(*Suspension)(nil),       // 31: fairlane.log.v1.Suspension
-	(*AttemptCost)(nil),      // 32: fairlane.log.v1.AttemptCost
-	(*SaveCheckpoints)(nil),  // 33: fairlane.log.v1.SaveCheckpoints
-	(*StepCounts)(nil),       // 34: fairlane.log.v1.StepCounts
-	(*StepGrant)(nil),        // 35: fairlane.log.v1.StepGrant
-	(*NewWait)(nil),          // 36: fairlane.log.v1.NewWait
-	(*ForgetErrors)(nil),     // 37: fairlane.log.v1.ForgetErrors
-	(*CheckPath)(nil),        // 38: fairlane.log.v1.CheckPath
-	(*WaitStatus)(nil),       // 39: fairlane.log.v1.WaitStatus
-	(*NewCheckpoint)(nil),    // 40: fairlane.log.v1.NewCheckpoint
-	(*EnqueueChildren)(nil),  // 41: fairlane.log.v1.EnqueueChildren
-	(*NewChild)(nil),         // 42: fairlane.log.v1.NewChild
-	(*SignalJob)(nil),        // 43: fairlane.log.v1.SignalJob
-	(*Suspend)(nil),          // 44: fairlane.log.v1.Suspend
-	(*SealBatch)(nil),        // 45: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 46: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 47: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 48: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 49: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 50: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 51: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 52: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 53: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 54: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 55: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 56: fairlane.log.v1.Progress
-	(*Success)(nil),          // 57: fairlane.log.v1.Success
-	(*Failure)(nil),          // 58: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 59: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 60: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 61: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 62: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 63: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 64: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 65: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 66: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 67: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 68: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 69: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 70: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 71: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 72: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 73: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 74: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 75: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 76: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 77: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 78: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 79: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 80: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 81: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 82: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 83: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 84: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 85: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 86: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 87: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 88: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 89: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 90: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 91: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 92: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 93: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 94: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 95: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 96: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 97: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 98: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 99: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 100: fairlane.log.v1.Fire
-	(*Due)(nil),              // 101: fairlane.log.v1.Due
-	(*Secret)(nil),           // 102: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 103: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 104: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 105: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 106: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 107: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 108: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 109: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 110: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 111: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 112: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 113: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 114: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 115: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 116: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 117: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 118: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 119: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 120: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 121: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 122: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 123: fairlane.log.v1.RetryResult
-	(*SaveResult)(nil),       // 124: fairlane.log.v1.SaveResult
-	(*ChildrenResult)(nil),   // 125: fairlane.log.v1.ChildrenResult
-	(*SignalResult)(nil),     // 126: fairlane.log.v1.SignalResult
-	(*OutputResult)(nil),     // 127: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 128: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 129: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 130: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 131: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 132: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 133: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 134: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 135: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 136: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 137: fairlane.log.v1.Job
-	(*Queue)(nil),            // 138: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 139: fairlane.log.v1.Counts
+	(*FullQuota)(nil),        // 32: fairlane.log.v1.FullQuota
+	(*AttemptCost)(nil),      // 33: fairlane.log.v1.AttemptCost
+	(*SaveCheckpoints)(nil),  // 34: fairlane.log.v1.SaveCheckpoints
+	(*StepCounts)(nil),       // 35: fairlane.log.v1.StepCounts
+	(*StepGrant)(nil),        // 36: fairlane.log.v1.StepGrant
+	(*NewWait)(nil),          // 37: fairlane.log.v1.NewWait
+	(*ForgetErrors)(nil),     // 38: fairlane.log.v1.ForgetErrors
+	(*CheckPath)(nil),        // 39: fairlane.log.v1.CheckPath
+	(*WaitStatus)(nil),       // 40: fairlane.log.v1.WaitStatus
+	(*NewCheckpoint)(nil),    // 41: fairlane.log.v1.NewCheckpoint
+	(*EnqueueChildren)(nil),  // 42: fairlane.log.v1.EnqueueChildren
+	(*NewChild)(nil),         // 43: fairlane.log.v1.NewChild
+	(*SignalJob)(nil),        // 44: fairlane.log.v1.SignalJob
+	(*Suspend)(nil),          // 45: fairlane.log.v1.Suspend
+	(*SealBatch)(nil),        // 46: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 47: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 48: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 49: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 50: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 51: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 52: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 53: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 54: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 55: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 56: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 57: fairlane.log.v1.Progress
+	(*Success)(nil),          // 58: fairlane.log.v1.Success
+	(*Failure)(nil),          // 59: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 60: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 61: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 62: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 63: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 64: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 65: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 66: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 67: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 68: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 69: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 70: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 71: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 72: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 73: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 74: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 75: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 76: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 77: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 78: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 79: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 80: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 81: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 82: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 83: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 84: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 85: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 86: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 87: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 88: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 89: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 90: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 91: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 92: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 93: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 94: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 95: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 96: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 97: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 98: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 99: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 100: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 101: fairlane.log.v1.Fire
+	(*Due)(nil),              // 102: fairlane.log.v1.Due
+	(*Secret)(nil),           // 103: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 104: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 105: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 106: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 107: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 108: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 109: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 110: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 111: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 112: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 113: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 114: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 115: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 116: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 117: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 118: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 119: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 120: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 121: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 122: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 123: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 124: fairlane.log.v1.RetryResult
+	(*SaveResult)(nil),       // 125: fairlane.log.v1.SaveResult
+	(*ChildrenResult)(nil),   // 126: fairlane.log.v1.ChildrenResult
+	(*SignalResult)(nil),     // 127: fairlane.log.v1.SignalResult
+	(*OutputResult)(nil),     // 128: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 129: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 130: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 131: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 132: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 133: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 134: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 135: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 136: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 137: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 138: fairlane.log.v1.Job
+	(*Queue)(nil),            // 139: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 140: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	19,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -12807,48 +12935,48 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	23,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	24,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	25,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	49,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	50,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	51,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	52,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	61,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	62,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	63,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	84,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	85,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	87,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	88,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	110, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	54,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	70,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	71,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	94,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	95,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	96,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	97,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	98,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	99,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	100, // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	89,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	90,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	91,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	105, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	106, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	107, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	109, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	82,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	78,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	79,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	80,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	81,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	66,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	67,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	68,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	69,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	45,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
-	33,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
-	41,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
-	43,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
+	50,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	51,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	52,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	53,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	62,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	63,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	64,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	85,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	86,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	88,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	89,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	111, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	55,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	71,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	72,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	95,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	96,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	97,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	98,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	99,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	100, // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	101, // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	90,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	91,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	92,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	106, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	107, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	108, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	110, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	83,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	79,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	80,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	81,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	82,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	67,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	68,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	69,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	70,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	46,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	34,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
+	42,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
+	44,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
 	21,  // 48: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 49: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	1,   // 50: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
@@ -12856,134 +12984,136 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	15,  // 52: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
 	27,  // 53: fairlane.log.v1.Resume.children:type_name -> fairlane.log.v1.Prerequisites
 	31,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
-	32,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
+	33,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
 	30,  // 56: fairlane.log.v1.Resume.replay:type_name -> fairlane.log.v1.Replay
-	40,  // 57: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
-	36,  // 58: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
-	37,  // 59: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
-	38,  // 60: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
-	34,  // 61: fairlane.log.v1.SaveCheckpoints.steps:type_name -> fairlane.log.v1.StepCounts
-	3,   // 62: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
-	42,  // 63: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
-	47,  // 64: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
-	26,  // 65: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	46,  // 66: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	48,  // 67: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	47,  // 68: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	57,  // 69: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	58,  // 70: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	59,  // 71: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	44,  // 72: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
-	60,  // 73: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	53,  // 74: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	55,  // 75: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	56,  // 76: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	64,  // 77: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	65,  // 78: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	65,  // 79: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	4,   // 80: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	26,  // 81: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	73,  // 82: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	73,  // 83: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	5,   // 84: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	74,  // 85: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	75,  // 86: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	76,  // 87: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	77,  // 88: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	77,  // 89: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	77,  // 90: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	77,  // 91: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	83,  // 92: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	72,  // 93: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	4,   // 94: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	26,  // 95: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	9,   // 96: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	86,  // 97: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	9,   // 98: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	6,   // 99: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	7,   // 100: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	47,  // 101: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	92,  // 102: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	93,  // 103: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	93,  // 104: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	101, // 105: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	8,   // 106: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	102, // 107: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	104, // 108: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	103, // 109: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	102, // 110: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	108, // 111: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	113, // 112: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	112, // 113: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	114, // 114: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	115, // 115: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	117, // 116: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	118, // 117: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	119, // 118: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	120, // 119: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	121, // 120: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	123, // 121: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	134, // 122: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	135, // 123: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	136, // 124: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	127, // 125: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	129, // 126: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	131, // 127: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	132, // 128: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	133, // 129: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	83,  // 130: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	76,  // 131: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	122, // 132: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	124, // 133: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
-	125, // 134: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
-	126, // 135: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
-	10,  // 136: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	113, // 137: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	21,  // 138: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	116, // 139: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	112, // 140: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	112, // 141: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 142: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	137, // 143: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	12,  // 144: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	112, // 145: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 146: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	117, // 147: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	12,  // 148: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	15,  // 149: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	15,  // 150: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	39,  // 151: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
-	35,  // 152: fairlane.log.v1.SaveResult.grant:type_name -> fairlane.log.v1.StepGrant
-	112, // 153: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 154: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
-	128, // 155: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	12,  // 156: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	112, // 157: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	130, // 158: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	15,  // 159: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	112, // 160: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	13,  // 161: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	14,  // 162: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	103, // 163: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	138, // 164: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	86,  // 165: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	15,  // 166: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	46,  // 167: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	26,  // 168: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	56,  // 169: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	17,  // 170: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	16,  // 171: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	48,  // 172: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	27,  // 173: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	28,  // 174: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
-	29,  // 175: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
-	72,  // 176: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	139, // 177: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	178, // [178:178] is the sub-list for method output_type
-	178, // [178:178] is the sub-list for method input_type
-	178, // [178:178] is the sub-list for extension type_name
-	178, // [178:178] is the sub-list for extension extendee
-	0,   // [0:178] is the sub-list for field type_name
+	32,  // 57: fairlane.log.v1.Resume.full_quota:type_name -> fairlane.log.v1.FullQuota
+	32,  // 58: fairlane.log.v1.Suspension.quota:type_name -> fairlane.log.v1.FullQuota
+	41,  // 59: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
+	37,  // 60: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
+	38,  // 61: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
+	39,  // 62: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
+	35,  // 63: fairlane.log.v1.SaveCheckpoints.steps:type_name -> fairlane.log.v1.StepCounts
+	3,   // 64: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
+	43,  // 65: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
+	48,  // 66: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
+	26,  // 67: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	47,  // 68: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	49,  // 69: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	48,  // 70: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	58,  // 71: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	59,  // 72: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	60,  // 73: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	45,  // 74: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
+	61,  // 75: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	54,  // 76: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	56,  // 77: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	57,  // 78: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	65,  // 79: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	66,  // 80: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	66,  // 81: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	4,   // 82: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	26,  // 83: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	74,  // 84: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	74,  // 85: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	5,   // 86: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	75,  // 87: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	76,  // 88: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	77,  // 89: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	78,  // 90: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	78,  // 91: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	78,  // 92: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	78,  // 93: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	84,  // 94: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	73,  // 95: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	4,   // 96: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	26,  // 97: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	9,   // 98: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	87,  // 99: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	9,   // 100: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	6,   // 101: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	7,   // 102: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	48,  // 103: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	93,  // 104: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	94,  // 105: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	94,  // 106: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	102, // 107: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	8,   // 108: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	103, // 109: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	105, // 110: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	104, // 111: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	103, // 112: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	109, // 113: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	114, // 114: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	113, // 115: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	115, // 116: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	116, // 117: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	118, // 118: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	119, // 119: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	120, // 120: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	121, // 121: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	122, // 122: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	124, // 123: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	135, // 124: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	136, // 125: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	137, // 126: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	128, // 127: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	130, // 128: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	132, // 129: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	133, // 130: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	134, // 131: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	84,  // 132: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	77,  // 133: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	123, // 134: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	125, // 135: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
+	126, // 136: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
+	127, // 137: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
+	10,  // 138: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	114, // 139: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	21,  // 140: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	117, // 141: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	113, // 142: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	113, // 143: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 144: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	138, // 145: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	12,  // 146: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	113, // 147: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 148: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	118, // 149: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	12,  // 150: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	15,  // 151: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	15,  // 152: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	40,  // 153: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
+	36,  // 154: fairlane.log.v1.SaveResult.grant:type_name -> fairlane.log.v1.StepGrant
+	113, // 155: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 156: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
+	129, // 157: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	12,  // 158: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	113, // 159: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	131, // 160: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	15,  // 161: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	113, // 162: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	13,  // 163: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	14,  // 164: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	104, // 165: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	139, // 166: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	87,  // 167: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	15,  // 168: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	47,  // 169: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	26,  // 170: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	57,  // 171: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	17,  // 172: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	16,  // 173: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	49,  // 174: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	27,  // 175: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	28,  // 176: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	29,  // 177: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
+	73,  // 178: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	140, // 179: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	180, // [180:180] is the sub-list for method output_type
+	180, // [180:180] is the sub-list for method input_type
+	180, // [180:180] is the sub-list for extension type_name
+	180, // [180:180] is the sub-list for extension extendee
+	0,   // [0:180] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -13040,26 +13170,26 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_SignalJob)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[34].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[16].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[35].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 		(*Finish_Suspend)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[48].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[54].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[56].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[65].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[55].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[57].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[66].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[68].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[74].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[93].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[67].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[69].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[75].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[94].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -13089,7 +13219,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      18,
-			NumMessages:   122,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

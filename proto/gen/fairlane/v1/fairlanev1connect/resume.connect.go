@@ -58,7 +58,7 @@ type ResumeServiceClient interface {
 	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
 	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
-	// safe to resend. An API key needs both the worker and the client role.
+	// safe to resend. An API key needs the worker role, and allow_children or the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
 	// SignalJob sets a signal of an unfinished job, or of the retry in its place, and resumes the job if
 	// it waits for that signal.
@@ -176,7 +176,7 @@ type ResumeServiceHandler interface {
 	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
 	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
-	// safe to resend. An API key needs both the worker and the client role.
+	// safe to resend. An API key needs the worker role, and allow_children or the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
 	// SignalJob sets a signal of an unfinished job, or of the retry in its place, and resumes the job if
 	// it waits for that signal.
