@@ -66,6 +66,13 @@ func (m *Machine) LiveClaim(id JobID) (fence Fence, by string) {
 	return m.impl.(*machine).LiveClaim(id)
 }
 
+// StepGrant returns how many steps a claim may run, and its job. The grant is nil if the claim has ended.
+//
+//go:noinline
+func (m *Machine) StepGrant(fence Fence) (*logv1.StepGrant, JobID) {
+	return m.impl.(*machine).StepGrant(fence)
+}
+
 // ClaimedJob returns the job of a live or recent claim, or 0 if the claim is unknown.
 //
 //go:noinline

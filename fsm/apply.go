@@ -64,6 +64,7 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 		m.batch.out.More = true
 	}
 	m.pumpSchedules()
+	m.serveSteps()
 	m.trimExtras()
 	m.reviewRounded(leaseBefore)
 	m.reviewHolds()

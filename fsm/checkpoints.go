@@ -158,6 +158,7 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 	}
 	out := &logv1.SaveResult{Cancelled: old.Job.State == cancelled, Replay: m.rules >= ReplayRules}
 	if out.Replay {
+		out.Grant = m.meterSave(s, old.Job)
 		out.Orders = make([]uint64, len(s.GetCheckpoints()))
 	}
 	if m.rules >= formatFull && !out.Cancelled && old.Job.Resume.GetResumes() && (s.GetStartsStep() || len(s.GetCheckpoints()) > 0) {

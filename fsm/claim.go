@@ -47,6 +47,9 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		out.Empty = empty
 		return nil
 	}
+	if len(m.batch.unserved) > 0 {
+		m.serveSteps()
+	}
 	mayPass := m.rules >= 8 && (s.isShared() || s.lanes[lane].GetMemoryBytes() > 0)
 	for expired := 0; expired < maxExpiredInClaim; {
 		o := m.offerWith(s, live, &live.workerUse, lane)
@@ -138,12 +141,16 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, o *scheduler.
 		c.runEnds = later(m.lease, maxRun)
 	}
 	mode := m.modeOf(order)
+	if isLimited(j) {
+		m.passSteps(&pick.Job)
+	}
 	var aheadMs int64
 	c.charges, aheadMs = m.chargeAccounts(pick, j, order, mode, s, lane)
 	m.claims.Load(fence, c) // it is the highest: Load is Set for those
 	m.enlistClaim(fence, c, j)
 	if isLimited(j) {
 		m.chargeGates(c.charges, j)
+		m.startMeter(c, j)
 	}
 	if pick.bypass == logv1.Bypass_BYPASS_AFFINITY {
 		m.stampOvertaken(pick.bypassed)
@@ -177,6 +184,7 @@ func (m *machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 	m.occupy(fence, j)
 	if isLimited(j) {
 		m.countLimited(j, gateUse{running: 1})
+		m.countWaiter(j, c.charges.GetMeter().GetWaitsAt(), 1)
 	}
 }
 
@@ -204,6 +212,9 @@ func (m *machine) drop(fence uint64, c claim, j *logv1.Job) {
 	m.vacate(j)
 	m.closeStream(j)
 	if c.charges != nil {
+		if c.charges.Meter != nil {
+			c = m.editMeter(c, j).close()
+		}
 		m.releaseCharges(c.charges, j)
 	}
 	if m.limitHoldDues.Len() > 0 {

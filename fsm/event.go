@@ -151,10 +151,12 @@ type current struct {
 	reshaped   bool     // a job in ready may have another size or affinity by now
 	room       []string // queues with a limit in which a claim ended, once for each
 	opened     []gateID
-	renumbered int      // stale gates that were updated
-	grown      []uint64 // jobs whose output or progress grew
-	extended   []uint64 // jobs whose extras grew
-	rounded    []uint64 // jobs with rounded memory that became pending
+	unserved   []*gateLive // gates with waiting steps that have changed
+	permits    int         // handed out for steps
+	renumbered int         // stale gates that were updated
+	grown      []uint64    // jobs whose output or progress grew
+	extended   []uint64    // jobs whose extras grew
+	rounded    []uint64    // jobs with rounded memory that became pending
 	// pump names schedules whose waiting ticks may start; pumped counts those that did, or were dropped.
 	pump   []uint64
 	pumped int

@@ -246,6 +246,9 @@ func (m *machine) giveBack(fence uint64) logv1.ClaimStatus {
 		return logv1.ClaimStatus_CLAIM_STATUS_CANCELLED
 	}
 	rec := old.Edit()
+	if waitsForStep(c.charges.GetMeter()) { // the wait continues without a slot, and must not expire either
+		rec.Job.StartByMs = 0
+	}
 	m.note(rec, logv1.StepKind_STEP_KIND_RELEASED, 0)
 	m.pend(old, rec, false)
 	m.claimEvent(JobReleased, fence, c, old.Job, rec.Job.State)

@@ -133,7 +133,7 @@ func (m *machine) chargeAccounts(pick *choice, j *logv1.Job, order string, mode 
 		m.beginDelegatedRun(c, pick)
 	}
 	if isLimited(j) {
-		c.Costs = m.costsOf(n, declaredCost(j.Limits))
+		c.Costs = m.costsOf(n, m.startCost(j))
 	}
 	if m.sharesLimit(&pick.Pick, onlyUser) {
 		inTurn := pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED || pick.bypass == logv1.Bypass_BYPASS_LIMIT || pick.bypass == logv1.Bypass_BYPASS_KEPT_TURN
@@ -198,6 +198,10 @@ func (m *machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 // takeReport applies the actual cost that a finish reports to the limits of its live claim.
 func (m *machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) {
 	if f.Cost == nil {
+		return
+	}
+	if c.charges.Meter != nil {
+		*c = m.reportAtFinish(*c, j, f.GetCost())
 		return
 	}
 	n, before := namedIn(j), c.charges.GetCosts()

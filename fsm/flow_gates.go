@@ -33,6 +33,7 @@ type gate struct {
 	taken                  int64 // when a job last started under a whole gate; 0 before format version 9
 	due                    int64 // when it opens or is forgotten; 0: no timer
 	totalStarts, totalCost int64 // of a whole gate
+	steps                  stepTurns
 }
 
 // pauser is the origin of a pause. It is immutable.
@@ -89,6 +90,8 @@ type gateUse struct {
 type gateLive struct {
 	rec *gate
 	gateUse
+	waiters  int64 // claims that wait here for a permit
+	unserved bool  // it is in the batch's list of that name
 }
 
 // admitsAt returns the earliest time at which the pause and the buckets admit a job.
@@ -104,6 +107,10 @@ func (g *gate) isShut(running int64) bool {
 func (g *gate) spend(starts, cost int64) {
 	g.starts.add(-starts)
 	g.cost.add(-cost)
+	g.countTotals(starts, cost)
+}
+
+func (g *gate) countTotals(starts, cost int64) {
 	if g.Whole {
 		g.totalStarts, g.totalCost = g.totalStarts+starts, min(max(g.totalCost+cost, 0), far)
 	}
@@ -146,6 +153,7 @@ func (m *machine) updateGate(id gateID, change func(*gate)) {
 			return
 		}
 	}
+	m.timeSteps(live, g)
 	g.due = min(g.due, later(m.wall, maxGateTimerMs))
 	m.replaceGate(live, g)
 }

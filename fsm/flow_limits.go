@@ -87,6 +87,7 @@ func (m *machine) setLimit(c *logv1.SetLimit, res *logv1.Result) {
 	if s != nil {
 		next.Per, next.Numbers = cmp.Or(s.GetPer(), next.GetPer()).Enum(), overlaid(next.Numbers, s.Numbers)
 		next.MaxPauseMs, next.MaxCost, next.MaxKeys = cmp.Or(s.MaxPauseMs, next.MaxPauseMs), cmp.Or(s.MaxCost, next.MaxCost), cmp.Or(s.MaxKeys, next.MaxKeys)
+		next.Steps = cmp.Or(s.Steps, next.Steps)
 		if s.Queues != nil {
 			next.Queues = &logv1.LimitQueues{Names: slices.Compact(slices.Sorted(slices.Values(s.GetQueues().GetNames())))}
 		}

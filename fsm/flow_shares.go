@@ -69,7 +69,7 @@ func (t turnsOf) Account(line scheduler.Line, user string) int64 {
 func (m *machine) storeAccount(a account) {
 	a.used = min(max(a.used, 0), far)
 	m.accounts.Set(a)
-	m.board.Charged(a.line, a.user, a.used+a.pending)
+	m.charged(a.line, a.user, a.used+a.pending)
 }
 
 func (f *facts) weightOf(user string) int64 {
@@ -230,7 +230,7 @@ func (a *account) recentMs(now int64) int64 {
 // isScarce reports whether the users of a limit per cluster go by their accounts under it.
 func (m *machine) isScarce(limit string) bool {
 	g := m.gateLive[wholeGate(limit)].rec
-	return g.closed || g.changed != 0 && m.wall-g.changed < scarceMs
+	return g.closed || g.changed != 0 && m.wall-g.changed < scarceMs || g.steps.due != 0 && m.wall-g.steps.due < scarceMs
 }
 
 // micros returns how long the gate takes to regain the scarcest of these amounts.
@@ -248,24 +248,31 @@ func (g *gate) micros(starts, cost, runMs int64) int64 {
 // the bottleneck, a user could wait almost forever for one with small jobs to catch up.
 func (m *machine) scarceFloor(line scheduler.Line) int64 {
 	g, floor := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line).floor
-	if m.rules < formatBounds {
+	if m.rules < formatBounds || m.gateLive[g.gateID].waiters > 0 { // a limit for which steps wait is not idle
 		return floor
 	}
 	idleMs := min(max(m.wall-max(g.changed, g.taken), 0), scarceMs)
 	return min(floor+1000*idleMs*unitsPerCharge/int64(max(len(m.limitLive[line.Limit].users), 1)), far)
 }
 
-// chargeScarce charges a claim to its user's account under a scarce limit. An account may trail the
-// floor by one burst, so that the lift does not swallow refunds.
-func (m *machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
-	g, l := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line)
-	a, known := m.accountOf(line, user)
-	l.floor = m.scarceFloor(line)
-	least := l.floor
+// liftedAccount returns a user's account under a scarce limit. It may trail the floor by one burst, so
+// that the lift does not swallow refunds.
+func (m *machine) liftedAccount(l lineState, user string) account {
+	g, least := m.gateLive[wholeGate(l.line.Limit)].rec, l.floor
+	a, known := m.accountOf(l.line, user)
 	if known {
 		least -= m.weighted(user, g.micros(g.starts.burst, g.cost.burst, firstEstimateMs*g.maxRunning))
 	}
-	if a.used = max(a.used, least); inTurn {
+	a.used = max(a.used, least)
+	return a
+}
+
+// chargeScarce charges a claim to its user's account under a scarce limit.
+func (m *machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
+	g, l := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line)
+	l.floor = m.scarceFloor(line)
+	a := m.liftedAccount(l, user)
+	if inTurn {
 		l.floor = max(l.floor, a.used)
 	}
 	if m.rules >= formatBounds {
@@ -288,7 +295,7 @@ func (m *machine) correctScarce(c *logv1.Charges, line scheduler.Line, user stri
 	case c.Line != "":
 		runMs = c.ChargedMs - c.StartedMs
 	}
-	actual := m.weighted(user, m.gateLive[wholeGate(line.Limit)].rec.micros(1, c.Costs[scheduler.PerCluster], runMs))
+	actual := m.weighted(user, m.gateLive[wholeGate(line.Limit)].rec.micros(requestsOf(c, scheduler.PerCluster), c.Costs[scheduler.PerCluster], runMs))
 	if known {
 		a.used += actual - c.LimitCharge
 		m.storeAccount(a)
@@ -316,7 +323,7 @@ func (m *machine) dropLines(drops func(scheduler.Line) bool) {
 	})
 	for _, a := range gone {
 		m.accounts.Delete(a)
-		m.board.Charged(a.line, a.user, 0)
+		m.charged(a.line, a.user, 0)
 	}
 }
 

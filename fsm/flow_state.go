@@ -44,11 +44,12 @@ type flowDerived struct {
 
 	overtakenOrder *btree.BTreeG[overtakenJob]
 	limitHoldDues  *btree.BTreeG[limitHold]
+	waiters        stepWaiters
 }
 
 func emptyFlowDerived() flowDerived {
 	return flowDerived{map[gateID]*gateLive{}, map[string]*limitLive{}, newKeyUse(), newTree(gateDueLess), new(btree.Set[string]),
-		newTree(warmWorkerLess), newTree(overtakenJobLess), newTree(limitHoldDueLess)}
+		newTree(warmWorkerLess), newTree(overtakenJobLess), newTree(limitHoldDueLess), newStepWaiters()}
 }
 
 func (f *flowFacts) write(e *encoder) {
@@ -58,6 +59,7 @@ func (f *flowFacts) write(e *encoder) {
 		pausedBy, pausedByJob := g.pausedBy()
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
+			StepsDueMs: g.steps.due, StepsQueue: g.steps.queue, StepsPassed: g.steps.passed,
 			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken, PausedBy: pausedBy, PausedByJob: pausedByJob})
 	})
 	f.lines.Scan(func(l lineState) bool {
@@ -104,6 +106,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 		r, err := decode(body, &logv1.GateRecord{})
 		f.gates.Load(&gate{gateID: targetGate(r.GetLimit(), r.GetTarget()), by: r.GetBy(), maxRunning: r.GetMaxRunning(),
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
+			steps:  stepTurns{r.GetStepsDueMs(), r.GetStepsQueue(), r.GetStepsPassed()},
 			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
 			taken: r.GetTakenMs(), pauser: pauserOf(r.GetPausedBy(), r.GetPausedByJob())})
 		return err

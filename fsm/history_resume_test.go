@@ -31,6 +31,8 @@ func (h *history) addResume(b *logv1.Batch) {
 			r.Resumable = true
 		} else if beat := c.GetHeartbeat(); beat != nil && h.one(4) {
 			beat.Resumable = true
+		} else if set := c.GetSetLimit(); set.GetSettings() != nil && set.Target == nil && h.now >= fsm.ReplayRules {
+			set.Settings.Steps = new(!h.one(4))
 		}
 	}
 }
@@ -70,6 +72,9 @@ func (h *history) someNumbers() (numbers []uint64) {
 }
 
 func (h *history) addReplay(s *logv1.SaveCheckpoints) {
+	if !h.one(3) {
+		s.Steps = &logv1.StepCounts{Paid: uint32(h.below(4)), Running: uint32(h.below(2)), Waiting: uint32(h.below(5))}
+	}
 	if s.Replay = h.one(2); len(s.Checkpoints) == 0 {
 		s.Forget, s.Echoed = &logv1.ForgetErrors{Raised: h.someNumbers()}, []string{"a0"}
 		s.CheckPath = &logv1.CheckPath{Signal: "a", Skipped: h.someNumbers()}
@@ -155,7 +160,7 @@ func TestResumableJobsBesideEveryFeature(t *testing.T) {
 		}
 		return nil
 	})
-	for _, want := range []string{"suspended", "parent_cancelled", "children_ended", "signaled", "signal_timed_out", "no resuming worker"} {
+	for _, want := range []string{"suspended", "parent_cancelled", "children_ended", "signaled", "signal_timed_out", "no resuming worker", "waiting step"} {
 		if seen[want] == 0 && *histories >= 300 {
 			t.Errorf("never happened: %s", want)
 		}
@@ -163,6 +168,9 @@ func TestResumableJobsBesideEveryFeature(t *testing.T) {
 }
 
 func countResume(seen map[string]int, m *fsm.Machine, out fsm.Outcome) {
+	for _, r := range out.Results {
+		seen["waiting step"] += int(count(r.GetSave().GetGrant().GetLimit() != ""))
+	}
 	insight := m.Insight()
 	for _, e := range out.Events {
 		if j, _ := m.Job(e.Job); j.GetResume() == nil {

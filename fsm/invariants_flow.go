@@ -92,7 +92,7 @@ func (c *check) checkGates() (err error) {
 		switch {
 		case use != m.gateLive[g.gateID].gateUse || timed != (g.due != 0) || m.board.IsClosed(g.gateID) != g.closed:
 			err = fmt.Errorf("%+v has the jobs %+v, counted %+v, or is not indexed", g.gateID, use, m.gateLive[g.gateID].gateUse)
-		case !isLate && (g.closed != now.isShut(use.running) || timed != (opensLater || !g.closed && !g.Whole && use.jobs == 0)):
+		case !isLate && (g.closed != now.isShut(use.running) || timed != (opensLater || m.gateLive[g.gateID].waiters > 0 || !g.closed && !g.Whole && use.jobs == 0)):
 			err = fmt.Errorf("%+v with the jobs %+v is closed: %v, until %d", g.gateID, use, g.closed, g.due)
 		}
 		return err == nil

@@ -99,7 +99,7 @@ var (
 func (m *machine) lose(fence uint64, why loss) {
 	c, _ := m.claims.Get(fence)
 	old := m.claimed(c)
-	m.drop(fence, c, old.Job)
+	m.drop(fence, withoutRefund(c), old.Job)
 	m.news(c.session)
 	if old.Job.State == cancelled {
 		m.endCancelled(old, why.last)

@@ -105,7 +105,7 @@ func (r *rehearsal) undo() {
 			m.board.Served(a.line.Name, a.user)
 			m.board.SetKept(a.line.Name, a.user, m.keptTurns(a.line.Name, a.user))
 		}
-		m.board.Charged(a.line, a.user, turnsOf{m}.Account(a.line, a.user))
+		m.charged(a.line, a.user, turnsOf{m}.Account(a.line, a.user))
 	}
 	if c, ended := m.claims.Get(r.ended); ended {
 		j := m.claimed(c).Job

@@ -76,7 +76,7 @@ func usesReplay(s *logv1.SaveCheckpoints) bool {
 			return true
 		}
 	}
-	return s.GetReplay() || len(s.GetWaits())+len(s.GetEchoed()) > 0 || needsOwnRequest(s)
+	return s.GetReplay() || s.GetSteps() != nil || len(s.GetWaits())+len(s.GetEchoed()) > 0 || needsOwnRequest(s)
 }
 
 // needsOwnRequest reports whether a save has a field that reads all of the job's errors or waits.

@@ -460,6 +460,12 @@ const (
 	scarceMs = 60_000
 	// maxCharge keeps accounts far from overflowing.
 	maxCharge = int64(1) << 50
+	// maxReportedDebtMs is how long the reports of running jobs can close a limit, beyond one step each.
+	maxReportedDebtMs = 3_600_000
+	// A bucket that is too small for a step and a start stays open for the start, for this fraction of
+	// the time in which it regains the step, up to maxStartGraceMs.
+	startGraceDivisor = 20
+	maxStartGraceMs   = 500
 	// maxGateTimerMs bounds how far ahead a timer is set, however large a debt is.
 	maxGateTimerMs = MaxPeriodMs
 	// maxHoldDoublings is how often the length of a hold on a limit can double.

@@ -306,6 +306,10 @@ func (m *machine) rebuildClaims() (err error) {
 			err = fmt.Errorf("claim %d refers to a lane that its session does not have", fence)
 			return false
 		}
+		if !isPossibleMeter(c, rec.Job) {
+			err = fmt.Errorf("claim %d has an impossible meter", fence)
+			return false
+		}
 		m.enlistClaim(fence, c, rec.Job)
 		return true
 	})

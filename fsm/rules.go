@@ -83,6 +83,10 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		if usesReplay(op.SaveCheckpoints) {
 			return ReplayRules
 		}
+	case *logv1.Command_SetLimit:
+		if s := op.SetLimit.GetSettings(); s != nil && s.Steps != nil {
+			return formatReplay
+		}
 	case *logv1.Command_Heartbeat:
 		if op.Heartbeat.GetResumable() {
 			return ResumeRules

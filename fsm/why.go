@@ -12,7 +12,7 @@ type WhyAnswer struct {
 	ClockMs int64
 	// Lines in which a pending job stands: its queue's and "*". Empty when something keeps it out of the lines.
 	Lines []LinePlace
-	// Constraints that bind a waiting job now.
+	// Constraints that bind a waiting job, or the next step of a running one, now.
 	Constraints []Constraint
 	// Start is the smallest change after which the job is the next one that Lane gets. Empty: it is that already, or it does not wait.
 	Start []Change
@@ -167,6 +167,9 @@ func (i *insight) Why(id JobID) (*WhyAnswer, bool) {
 	}
 	a := &WhyAnswer{Job: i.jobs.Whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id)}
 	i.followPrerequisites(a)
+	if rec.Job.State == running {
+		a.Constraints = i.bindsStep(rec.Job)
+	}
 	if rec.Job.State != pending && rec.Job.State != scheduled {
 		return a, true
 	}

@@ -46,6 +46,27 @@ func (q *inquiry) bindLimits() {
 	}
 }
 
+// bindsStep returns the limit for which a step of a running job waits, if any.
+func (f *facts) bindsStep(j *logv1.Job) []Constraint {
+	c, _ := f.claims.Get(j.Fence)
+	if !waitsForStep(c.charges.GetMeter()) {
+		return nil
+	}
+	_, id := gateAt(j, c.charges.Meter.WaitsAt)
+	g, _ := f.gates.Get(&gate{gateID: id})
+	g = f.refilled(g, f.wall)
+	bound := Constraint{Kind: BoundLimitPaused, Limit: id.Limit, User: id.User, LimitKey: id.Key, PerUser: !id.Whole, UntilMs: g.paused % far}
+	if g.paused <= f.wall {
+		b, resource := &g.starts, "starts"
+		if g.cost.until(1) > b.until(1) || g.cost.amount > 0 && b.until(2) == 0 {
+			b, resource = &g.cost, "cost"
+		}
+		bound.Kind, bound.Resource, bound.UntilMs = BoundLimitRate, resource, min(g.steps.due, MaxInstantMs)
+		bound.Value, bound.Most, bound.PeriodMs = b.units, b.amount, b.period
+	}
+	return []Constraint{bound}
+}
+
 // bindLimitHolds notes which earlier jobs of its user hold a limit of the job.
 func (q *inquiry) bindLimitHolds() {
 	job := boardJob(q.job)

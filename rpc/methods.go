@@ -81,6 +81,7 @@ var api = []struct {
 	{access.Workers, everybody, large, appendOutput},
 	{access.Workers, everybody, large, logged(checkSaveCheckpoints, saveCheckpointsCommand, aboutFence, saveCheckpointsResponse, (*peer).SaveCheckpoints, always)},
 	{access.Workers, everybody, large, logged(checkEnqueueChildren, enqueueChildrenCommand, aboutFence, enqueueChildrenResponse, (*peer).EnqueueChildren, always)},
+	{access.Workers, everybody, small, onLeader(checkAwaitSteps, (*server).awaitSteps, (*peer).AwaitSteps, always)},
 	{access.Workers, everybody, small, streamed(checkSession, (*server).watchClaims)},
 	{access.Workers, everybody, small, logged(checkDrain, drainCommand, aboutDrain, drainResponse, (*peer).Drain)},
 	{access.Clients | access.Workers, everybody, small, logged(checkSession, deregisterCommand, aboutSession, deregisterResponse, (*peer).Deregister)},

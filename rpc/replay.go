@@ -48,6 +48,9 @@ func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
 
 func addReplay(save *logv1.SaveCheckpoints, r *v1.SaveCheckpointsRequest) {
 	save.Replay, save.Echoed, save.BusyMs = r.GetReplay(), r.GetEchoed(), r.GetBusyMs()
+	if n := r.GetSteps(); n != nil {
+		save.Steps = &logv1.StepCounts{Paid: n.GetPaid(), Running: n.GetRunning(), Waiting: n.GetWaiting()}
+	}
 	for _, w := range r.GetWaits() {
 		save.Waits = append(save.Waits, &logv1.NewWait{Name: w.GetName(), TimeoutMs: w.GetTimeoutMs(), Children: w.GetChildren(),
 			After: w.GetAfter(), Parent: w.GetParent(), IdleMs: w.GetIdleMs()})

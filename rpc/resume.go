@@ -86,7 +86,8 @@ func saveCheckpointsCommand(r *v1.SaveCheckpointsRequest) *logv1.Command {
 func saveCheckpointsResponse(r *v1.SaveCheckpointsRequest, result *logv1.Result) (*v1.SaveCheckpointsResponse, error) {
 	s := result.GetSave()
 	return &v1.SaveCheckpointsResponse{Cancelled: s.GetCancelled(), Position: convert.PositionOf(result), Replay: s.GetReplay(), Orders: s.GetOrders(),
-		Waits: waitStatuses(r, s), Renewed: s.GetRenewed(), Warning: saveWarning(r, s), Release: s.GetUsedUp() != ""}, nil
+		Waits: waitStatuses(r, s), Renewed: s.GetRenewed(), Warning: saveWarning(r, s), Release: s.GetUsedUp() != "",
+		Grant: recoded[v1.StepGrant](s.GetGrant())}, nil
 }
 
 func checkEnqueueChildren(r *v1.EnqueueChildrenRequest) error {

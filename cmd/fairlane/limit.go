@@ -61,9 +61,12 @@ is not paused, fewer than --max-running of its jobs run, and each rate has at le
 The job is then charged one start and its whole --cost, which can leave a debt. In any time t, a rate
 therefore admits at most its burst + rate * t, plus the cost of one job for a cost rate.
 
+With --steps, the rates and pauses also apply inside running jobs: a step that reports a cost counts
+as a start, and a job waits before its next step. See docs/features/step-limits.md.
+
 With --user, and optionally --key, the command overrides --max-running, the rates and the bursts for
 that user or key. See docs/features/rate-limits.md.`,
-		Example: `  fairlane limit set llm --max-running 50 --rate 500/1m --cost-rate 60000/1m
+		Example: `  fairlane limit set llm --max-running 50 --rate 500/1m --cost-rate 60000/1m --steps
   fairlane limit set site --per key --max-running 2
   fairlane limit set site --user ana --key example.org --max-running 8`,
 	}
@@ -74,8 +77,9 @@ that user or key. See docs/features/rate-limits.md.`,
 	flags.Int64("burst", 0, "number of starts that can be saved up; 0 means a sixth of the rate's amount, at least 1")
 	flags.String("cost-rate", "", "maximum `rate` of the jobs' costs, such as 60000/1m; 0 means no limit")
 	flags.Int64("cost-burst", 0, "cost that can be saved up; 0 means a sixth of the cost rate's amount, at least 1")
+	flags.Bool("steps", false, "apply the rates and pauses to the steps of running jobs too; --steps=false turns this off")
 	flags.Duration("max-pause", 0, "longest pause that a worker can request; with 0, a worker delays only its own job (default: 1h)")
-	flags.Int64("max-cost", 0, "highest cost that a job can declare or be charged; 0 means no limit")
+	flags.Int64("max-cost", 0, "highest cost that a job can declare or be charged, for each step with --steps; 0 means no limit")
 	flags.Int64("max-keys", 0, "maximum number of keys that each user can have in use (default: 100000)")
 	flags.StringArray("queue", nil, "allow only jobs in this `queue` to name the limit; can be repeated; \"\" allows every queue (default: every queue)")
 	readTarget := targetFlags(set, "override the numbers for")
@@ -130,6 +134,9 @@ func limitSettingsOf(flags *pflag.FlagSet, override bool) (*fairlanev1.LimitSett
 		}
 		s.Per = fairlanev1.LimitPer(at + 1).Enum()
 	}
+	if steps, _ := flags.GetBool("steps"); flags.Changed("steps") {
+		s.Steps = &steps
+	}
 	if pause, _ := flags.GetDuration("max-pause"); flags.Changed("max-pause") {
 		s.MaxPauseMs = new(pause.Milliseconds())
 	}
@@ -140,7 +147,7 @@ func limitSettingsOf(flags *pflag.FlagSet, override bool) (*fairlanev1.LimitSett
 }
 
 // wholeLimitFlags set what cannot be overridden for a user or key.
-var wholeLimitFlags = []string{"per", "max-pause", "max-cost", "max-keys", "queue"}
+var wholeLimitFlags = []string{"per", "steps", "max-pause", "max-cost", "max-keys", "queue"}
 
 func rateFlag(flags *pflag.FlagSet, name string) (*fairlanev1.Rate, error) {
 	if !flags.Changed(name) {

@@ -68,6 +68,9 @@ func numberRows(w io.Writer, n *fairlanev1.LimitNumbers, unset string) {
 func limitSettingRows(w io.Writer, s *fairlanev1.LimitSettings) {
 	row(w, "per", perText(s))
 	numberRows(w, s.GetNumbers(), noLimit)
+	if s.GetSteps() {
+		row(w, "steps", "wait for the rates and pauses")
+	}
 	row(w, "max_pause", input.DurationText(s.GetMaxPauseMs()))
 	row(w, "max_cost", maximumText(s.GetMaxCost()))
 	if s.GetPer() == fairlanev1.LimitPer_LIMIT_PER_KEY {

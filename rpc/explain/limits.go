@@ -59,6 +59,14 @@ func limitPausedText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	return boundGate(c).String() + " is paused " + untilText(c.UntilMs, a.ClockMs)
 }
 
+// stepWaitText is a sentence about a running job, or empty.
+func stepWaitText(a *fsm.WhyAnswer) string {
+	if len(a.Constraints) == 0 {
+		return ""
+	}
+	return " Its next step waits: " + constraintText(a, a.Constraints[0]) + "."
+}
+
 func limitHeldText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	held := boundGate(c).String()
 	if c.Limit == "" {
@@ -70,6 +78,9 @@ func limitHeldText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 
 func limitRateText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	per, until := " per "+periodText(c.PeriodMs), "admits no job "+untilText(c.UntilMs, a.ClockMs)
+	if a.Job.GetState() == logv1.State_STATE_RUNNING {
+		until = "admits no step " + untilText(c.UntilMs, a.ClockMs)
+	}
 	switch {
 	case c.Resource != "cost":
 		return fmt.Sprintf("%s has used up its rate of %s%s and %s", boundGate(c), countText(c.Most, "start", "starts"), per, until)

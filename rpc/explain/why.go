@@ -70,7 +70,7 @@ func summaryText(a *fsm.WhyAnswer) string {
 		return pendingText(a) + notesText(a)
 	case logv1.State_STATE_RUNNING:
 		return fmt.Sprintf("Job %d is running on worker %s lane %d (attempt %d). It has run for %s, since %s.", job.GetId(), job.GetWorker(), job.GetLane(),
-			job.GetAttempt(), spanText(a.ClockMs-job.GetStartedMs()), instantText(job.GetStartedMs(), a.ClockMs))
+			job.GetAttempt(), spanText(a.ClockMs-job.GetStartedMs()), instantText(job.GetStartedMs(), a.ClockMs)) + stepWaitText(a)
 	case logv1.State_STATE_SUCCEEDED:
 		return fmt.Sprintf("Job %d succeeded at %s on worker %s. Attempt %d ran for %s.", job.GetId(), at, job.GetWorker(),
 			job.GetAttempt(), spanText(job.GetFinishedMs()-job.GetStartedMs()))
