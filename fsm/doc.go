@@ -135,6 +135,7 @@
 //	   eviction by class, which drops values before records; retention_jobs counts failures
 //	   separately; how far back a queue's history is complete; started work goes before new jobs;
 //	   children, resumed and unblocked jobs keep their place; parents wait for quotas; allow_children;
+//	   costs are charged at each save, and a resumption pays no estimate; limits on steps;
 //	   idempotency keys are stored as digests, and their lifetime is a setting; jobs keep turns; a
 //	   queue's mode holds in the line "*"; shares count the slots that a job displaces
 //

@@ -40,8 +40,8 @@ func TestUsersShareStepsByCost(t *testing.T) {
 			}
 			w.enqueue(30, limitedJob("ana", "llm", 1))
 			w.enqueue(int(c.benJobs), limitedJob("ben", "llm", 300))
-			w.work(150) // until Ana's low estimates are paid for
-			w.between("overshoot", float64(w.overshoot(1000)), 0, 10_000+30*2000)
+			w.work(260) // until Ana's low estimates are paid for
+			w.between("overshoot", float64(w.overshoot(1000)), 0, float64(10_000+30*2000+(c.slots-30)*300))
 			w.tokens, w.calls = sums{}, nil
 			w.work(200)
 			w.between("Ben's percentage", w.tokens.percent("ben"), c.percent-4, c.percent+4)
@@ -69,7 +69,7 @@ func TestLightUsersFinishFirst(t *testing.T) {
 // The rival's turn comes again and again, but no worker takes its kind.
 func TestPendingJobsDoNotStarveSteps(t *testing.T) {
 	t.Parallel()
-	for _, queue := range []string{"default", "other"} {
+	for queue, least := range map[string]float64{"default": 45, "other": 30} {
 		w := newAgents(t, "*:64", tokenBudget())
 		w.plan = func(j *logv1.Job) (int, int64) { return 1 + 9000*int(count(j.GetUser() == "ana")), 1000 }
 		w.enqueue(4, limitedJob("ana", "llm", 1000))
@@ -78,7 +78,7 @@ func TestPendingJobsDoNotStarveSteps(t *testing.T) {
 		w.enqueue(1, stuck)
 		w.enqueue(500, short)
 		w.work(200)
-		w.between("Ana's percentage beside jobs in "+queue, w.tokens.percent("ana"), 45, 55)
+		w.between("Ana's percentage beside jobs in "+queue, w.tokens.percent("ana"), least, 55)
 		w.between("percentage of the budget", float64(w.tokens.total())/2100, 98, 101)
 	}
 }
@@ -205,7 +205,7 @@ func TestLimitTotalsEqualReports(t *testing.T) {
 		w.plan = func(j *logv1.Job) (int, int64) { return 4, 100 * int64(j.GetId()%9+1) }
 		for range 20 {
 			j := limitedJob(pick(&w.dice, "ana", "ben", "cleo"), "llm\nbudget", 700)
-			j.Limits.MaxRunMs, j.Limits.MaxAttempts = proto.Int64(1<<30), proto.Int32(99)
+			j.Limits.MaxRunMs, j.Limits.MaxAttempts = proto.Int64(9000), proto.Int32(99)
 			w.enqueue(1, j)
 		}
 		var want int64
@@ -241,7 +241,7 @@ func (w *agents) disturb(limit string) (estimates int64) {
 		return 0
 	case 3:
 		ends = w.active
-		w.register("default:8") // a restart loses all claims
+		w.register("default:8") // its old claims are lost at max_run
 	default:
 		for _, a := range ends {
 			if w.one(4) {

@@ -19,7 +19,7 @@ var messages = []entry{
 	// Workers. What a worker gets is its own.
 	whole[v1.RegisterResponse](), whole[v1.WorkResponse](), whole[v1.ClaimResponse](), whole[v1.FinishResponse](), whole[v1.ReleaseResponse](),
 	whole[v1.HeartbeatResponse](), whole[v1.AppendOutputResponse](), whole[v1.WatchClaimsResponse](), whole[v1.DrainResponse](), whole[v1.DeregisterResponse](),
-	whole[v1.SaveCheckpointsResponse](), whole[v1.EnqueueChildrenResponse](),
+	whole[v1.SaveCheckpointsResponse](), whole[v1.AwaitStepsResponse](), whole[v1.EnqueueChildrenResponse](),
 	part(listWorkersResponse),
 
 	// Queues. Their names, settings and counts are everybody's; the handlers leave out those without the caller's prefix.

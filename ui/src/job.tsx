@@ -29,6 +29,8 @@ interface Data {
   waiting?: Waiting;
   attempts?: AttemptList;
   needsRetry?: string[];
+  /** stepWait says which limit the next step of a running job waits for. */
+  stepWait?: string;
 }
 
 const noAttempts: Attempt[] = [];
@@ -41,7 +43,8 @@ async function readJob(id: string, signal: AbortSignal): Promise<Data> {
     return { job, steps: waiting.why.steps ?? [], waiting, attempts, effective };
   }
   const why = await read("JobService/Why", { id }, signal);
-  return { job, steps: why.steps ?? [], attempts, needsRetry: why.needsRetry, effective };
+  const stepWait = why.state === "JOB_STATE_RUNNING" ? why.constraints?.[0]?.text : undefined;
+  return { job, steps: why.steps ?? [], attempts, needsRetry: why.needsRetry, stepWait, effective };
 }
 
 export function JobView({ id }: { id: string }) {
@@ -161,6 +164,11 @@ function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading;
             </p>
           </div>
         </section>
+      )}
+      {data.stepWait && (
+        <p class="lead">
+          <b>The next step is waiting:</b> {data.stepWait}.
+        </p>
       )}
       {job.prerequisites?.cause && (
         <p class="lead">

@@ -397,15 +397,17 @@ function Users({ limit: { users = [], userCount } }: { limit: Limit }) {
 }
 
 function Settings({ detail: { limit, overrides = [] } }: { detail: GetLimitResponse }) {
-  const { maxPauseMs, maxCost, maxKeys, queues } = limit.settings ?? {};
+  const { maxPauseMs, maxCost, maxKeys, queues, steps } = limit.settings ?? {};
   return (
     <Panel title="Settings">
       <dl class="pad">
         <dt>Counts per</dt>
         <dd>{perOf(limit)}</dd>
+        <dt>Applies to</dt>
+        <dd>{steps ? "starts and steps" : "starts"}</dd>
         <dt>Worker pauses</dt>
         <dd>{num(maxPauseMs) ? `at most ${span(num(maxPauseMs))}` : "off"}</dd>
-        <dt>Cost per job</dt>
+        <dt>Cost per {steps ? "step" : "job"}</dt>
         <dd>{num(maxCost) ? `at most ${count(maxCost)}` : "no limit"}</dd>
         {perOf(limit) === "key" && (
           <>

@@ -609,7 +609,7 @@ type AwaitStepsRequest struct {
 	Sequence uint64      `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Cost     *int64      `protobuf:"varint,4,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	Steps    *StepCounts `protobuf:"bytes,5,opt,name=steps,proto3" json:"steps,omitempty"`
-	// wait_ms is at most 30 s. The cluster can respond earlier.
+	// wait_ms is as in WaitRequest. The cluster can respond earlier.
 	WaitMs        int64 `protobuf:"varint,6,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1597,7 +1597,7 @@ type Meter struct {
 	Sequence uint64      `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// wanted is how many permits the claim needs from each limit that applies to steps.
 	Wanted int64 `protobuf:"varint,7,opt,name=wanted,proto3" json:"wanted,omitempty"`
-	// waits_at is 1 + the position, among the job's gates, of the one where it waits for a permit; 0: none.
+	// waits_at is where it waits for a permit: 1, 3 or 5 for the whole of a limit, 4 or 6 for its user or key; 0: nowhere.
 	WaitsAt uint32 `protobuf:"varint,8,opt,name=waits_at,json=waitsAt,proto3" json:"waits_at,omitempty"`
 	// run_left_ms is what is left of max_run while a step waits. The claim then has no run_ends_ms.
 	RunLeftMs     int64  `protobuf:"varint,9,opt,name=run_left_ms,json=runLeftMs,proto3" json:"run_left_ms,omitempty"`
