@@ -183,6 +183,14 @@ func (l *leadership) nextContender(m *fsm.Machine, o *fsm.Opening, looks *int) *
 		useless = append(useless, c.lane.ref)
 		return true
 	}
+	for _, ref := range o.Holders {
+		if x := l.lane(ref); x != nil {
+			consider(l.contenders.of(x, ""))
+		}
+	}
+	if best.lane != nil {
+		return best.lane
+	}
 	if o.Shared {
 		for _, x := range l.sessions[o.Lane.Session] {
 			consider(l.contenders.of(x, ""))

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -146,5 +147,50 @@ func queuesTakeTurns(s *stage, unserved int) {
 	}
 	if order != "abcabcabc" {
 		s.t.Errorf("the jobs ran in %s", order)
+	}
+}
+
+// Worker b always has other work, and five idle workers that cannot run its jobs share their rate.
+func TestABusyWorkerGetsPartOfARate(t *testing.T) {
+	for name, c := range map[string]struct {
+		queue, kind string
+		holdAfterMs int64
+		want        int
+	}{
+		"another queue": {"chat", "k", 30_000, 10}, "another kind": {"bulk", "l", 30_000, 10},
+		"no holds": {"chat", "k", 0, 0}, "a slow rate": {"chat", "k", 900, 0}, "jobs that the others can run": {"bulk", "k", 30_000, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, limited := onStage(t), &logv1.Limits{LimitedBy: proto.String("api")}
+			start := func(name string, kinds []string, chain ...string) {
+				s.submit(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: name, Nonce: 1, Kinds: kinds,
+					Lanes: []*logv1.Lane{{Chain: chain, Slots: 1}}}}})
+				s.settled()
+				all := s.workers()
+				s.parks(claim(uint64(all[len(all)-1].Session)))
+				s.settled()
+			}
+			s.submit(setLimit("api", 0, &logv1.LimitNumbers{Rate: &logv1.Rate{Amount: 1, PeriodMs: 1_000}}))
+			s.submit(&logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: &logv1.Settings{HoldAfterMs: &c.holdAfterMs}}}})
+			for range 30 {
+				s.submit(&logv1.Command{Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{{Kind: c.kind, Queue: c.queue, Limits: limited}}}}})
+			}
+			s.enqueueSuch(30, "bulk", limited)
+			s.enqueueSuch(100, "local", nil)
+			for i := range 5 {
+				start(fmt.Sprint("i", i), []string{"k"}, "bulk")
+			}
+			start("b", nil, c.queue, "local")
+			idle := 0
+			for range 20 {
+				idle += strings.Count(s.finishAll(), "i")
+				s.passSecond()
+			}
+			s.n.View(func(m *fsm.Machine) {
+				if limit, _ := m.LimitStatus("api", 0); limit.TotalStarts != 21 || 20-idle != c.want {
+					t.Errorf("the busy worker got %d of %d starts, want %d of 21", 20-idle, limit.TotalStarts, c.want)
+				}
+			})
+		})
 	}
 }

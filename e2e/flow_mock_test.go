@@ -77,7 +77,7 @@ func (m *mockAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			m.open[s]++
 			m.peak[s] = max(m.peak[s], m.open[s])
 		}
-		if reject {
+		if reject && m.rejected[id] < 2 { // a third 429 would delay only the job
 			m.count.rejected++
 			m.rejected[id]++
 			w.WriteHeader(http.StatusTooManyRequests)

@@ -191,6 +191,11 @@ func (i *Insight) Missed(sinceMs int64, owned func(user string) bool) (list []Mi
 	return i.impl.(*insight).Missed(sinceMs, owned)
 }
 
+// Refused lists the jobs that back off because they keep being rate limited while others succeed.
+//
+//go:noinline
+func (i *Insight) Refused() []RefusedJob { return i.impl.(*insight).Refused() }
+
 // FailingSchedules lists the schedules that are not paused and have failed at least n times in a
 // row.
 //

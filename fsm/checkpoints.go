@@ -150,6 +150,7 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 		}
 	}
 	m.renew(s.GetFence(), c, old)
+	m.noteProgress(s, old.Job)
 	if cost, reported := costOf(old.Job, old.Job.Attempt); s.Cost != nil && (!reported || s.GetCost() > cost) {
 		rec := old.Edit()
 		recordCost(rec.Job, s.GetCost())

@@ -65,7 +65,9 @@ func (m *machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 			expired++
 		case pick.Job.Shape != nil && pick.Job.Shape.Resumes && m.rules >= formatFull && m.postponesResumed(pick.Job.ID):
 			expired++
-		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
+		case mayPass && m.holdsInstead(s, live, lane, &pick.Job):
+		case m.shutGates > 0 && m.holdsForRate(s, live, lane, o, &pick.Job):
+		default:
 			m.take(s, live, lane, &o, &pick, out)
 			return nil
 		}
@@ -151,6 +153,7 @@ func (m *machine) take(s *session, live *sessionLive, lane uint32, o *scheduler.
 	if isLimited(j) {
 		m.chargeGates(c.charges, j)
 		m.startMeter(c, j)
+		m.noteTaker(sharedLine(j).Limit, LaneRef{SessionID(s.id), lane}, pick.bypass == logv1.Bypass_BYPASS_HOLD)
 	}
 	if pick.bypass == logv1.Bypass_BYPASS_AFFINITY {
 		m.stampOvertaken(pick.bypassed)

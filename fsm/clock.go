@@ -80,6 +80,9 @@ func (m *machine) runTimers() {
 			m.endSuspension(old)
 			return
 		}
+		if m.reviewAside(old) {
+			return
+		}
 		if old = m.caughtUp(old); old == nil {
 			return
 		}

@@ -31,6 +31,7 @@
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their large values are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
+//	jitter.go         how retries that are due together are spread
 //	attempts.go       a job's attempts, and the errors that are kept of them
 //	lease.go          when a claim ends by itself
 //	clock.go          the two clocks and all timers

@@ -36,10 +36,13 @@ func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 		m.finishAgain(f, hash, out)
 		return
 	}
-	var pausedUntil int64
+	var limited refused
 	if isLimited(old.Job) {
-		pausedUntil = m.takeRefusal(f.GetSnooze(), old.Job) // first, so that a refund opens no gate
+		limited = m.takeRefusal(f.GetSnooze(), old.Job) // first, so that a refund opens no gate
 		m.takeReport(f, &c, old.Job)
+		if limited.limit == "" {
+			m.gotThrough(old.Job, f.GetSuccess() != nil)
+		}
 	}
 	m.drop(f.GetFence(), c, old.Job)
 	m.finishes.set(f.GetFence(), c.job)
@@ -58,9 +61,8 @@ func (m *machine) finish(f *logv1.Finish, r *finishReply) {
 		m.note(rec, logv1.StepKind_STEP_KIND_LET_GO, 0)
 		m.put(old, rec)
 		m.settle(rec)
-	case pausedUntil != 0:
-		m.note(rec, logv1.StepKind_STEP_KIND_RATE_LIMITED, pausedUntil)
-		m.pend(old, rec, false)
+	case limited.limit != "":
+		m.requeueRefused(old, rec, limited)
 	default:
 		m.outcome(f, old, rec)
 	}
@@ -143,6 +145,9 @@ func (m *machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		j.Error = o.Failure.GetError()
 		j.Charged++
 		delay := m.backoff(j)
+		if m.keepsTurns() && m.limitsOf(j).hasDefaultBackoff() {
+			delay = jittered(delay, j.Id, uint64(j.Attempt))
+		}
 		if o.Failure.RetryAfterMs != nil {
 			delay = o.Failure.GetRetryAfterMs()
 		}

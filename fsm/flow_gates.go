@@ -34,6 +34,7 @@ type gate struct {
 	due                    int64 // when it opens or is forgotten; 0: no timer
 	totalStarts, totalCost int64 // of a whole gate
 	steps                  stepTurns
+	taker                  LaneRef // of the last start or step under a whole gate with a rate; zero after a held job
 }
 
 // pauser is the origin of a pause. It is immutable.

@@ -278,6 +278,7 @@ func (m *machine) enterLimits(j *logv1.Job) {
 }
 
 func (m *machine) leaveLimits(j *logv1.Job) {
+	m.forgetRefused(j)
 	m.countLimited(j, gateUse{jobs: -1})
 	m.updateOwnGates(j, 0)
 }

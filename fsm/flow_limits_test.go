@@ -86,7 +86,7 @@ func TestLimitTraps(t *testing.T) {
 		"a 429 costs no attempt, and start_within ends the retries (BullMQ 1571)": func(s *sim) {
 			j := limitedJob("ana", "llm", 1)
 			j.Limits.MaxAttempts, j.Limits.StartWithinMs = proto.Int32(1), proto.Int64(100_000)
-			id := s.enqueue(2, j)
+			id := s.enqueue(1, j)
 			for range 3 {
 				s.end(s.gets(id), rateLimited("llm", 30_000))
 				s.run(29_999)

@@ -96,7 +96,8 @@ func (m *machine) DueOpenings(nowMs int64) (list []Opening) {
 			return true
 		}
 		if queues := m.queuesByTurn(g.Limit); len(queues) > 0 {
-			list = append(list, Opening{Queues: queues[:max(len(queues)-1, 1)], lift: scheduler.Lift{Gates: []gateID{g.gateID}}})
+			list = append(list, Opening{Queues: queues[:max(len(queues)-1, 1)], Holders: m.holdersFor(g.Limit),
+				lift: scheduler.Lift{Gates: []gateID{g.gateID}}})
 		}
 		return true
 	})

@@ -22,16 +22,17 @@ type flowFacts struct {
 
 	overtaken  *btree.Map[uint64, int64] // by pending job: when on the lease clock that first happened
 	limitHolds *btree.BTreeG[limitHold]
+	refusals   *btree.BTreeG[refusals]
 }
 
 func emptyFlowFacts() flowFacts {
 	return flowFacts{new(btree.Map[string, *logv1.LimitRecord]), newTree(overrideLess), newTree(gateLess), newTree(lineLess),
-		newTree(accountLess), new(btree.Map[uint64, *warmth]), new(btree.Map[uint64, int64]), newTree(limitHoldLess)}
+		newTree(accountLess), new(btree.Map[uint64, *warmth]), new(btree.Map[uint64, int64]), newTree(limitHoldLess), newTree(refusalsLess)}
 }
 
 func (f *flowFacts) copy() flowFacts {
 	return flowFacts{f.limitDefs.Copy(), f.overrides.Copy(), f.gates.Copy(), f.lines.Copy(), f.accounts.Copy(), f.warmths.Copy(),
-		f.overtaken.Copy(), f.limitHolds.Copy()}
+		f.overtaken.Copy(), f.limitHolds.Copy(), f.refusals.Copy()}
 }
 
 type flowDerived struct {
@@ -59,7 +60,7 @@ func (f *flowFacts) write(e *encoder) {
 		pausedBy, pausedByJob := g.pausedBy()
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
-			StepsDueMs: g.steps.due, StepsQueue: g.steps.queue, StepsPassed: g.steps.passed,
+			StepsDueMs: g.steps.due, StepsQueue: g.steps.queue, StepsPassed: g.steps.passed, TakerSession: uint64(g.taker.Session), TakerLane: g.taker.Lane,
 			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken, PausedBy: pausedBy, PausedByJob: pausedByJob})
 	})
 	f.lines.Scan(func(l lineState) bool {
@@ -108,7 +109,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
 			steps:  stepTurns{r.GetStepsDueMs(), r.GetStepsQueue(), r.GetStepsPassed()},
 			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
-			taken: r.GetTakenMs(), pauser: pauserOf(r.GetPausedBy(), r.GetPausedByJob())})
+			taken: r.GetTakenMs(), pauser: pauserOf(r.GetPausedBy(), r.GetPausedByJob()), taker: LaneRef{SessionID(r.GetTakerSession()), r.GetTakerLane()}})
 		return err
 	case kindLine:
 		r, err := decode(body, &logv1.LineRecord{})
@@ -127,6 +128,10 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 	case kindOvertaken:
 		r, err := decode(body, &logv1.OvertakenRecord{})
 		f.overtaken.Load(r.GetJob(), r.GetPassedMs())
+		return err
+	case kindRefusals:
+		r, err := decode(body, &logv1.RefusalsRecord{})
+		f.refusals.Load(refusalsOf(r))
 		return err
 	case kindLimitHold:
 		r, err := decode(body, &logv1.LimitHoldRecord{})

@@ -151,6 +151,9 @@ func (m *machine) permit(w *waiter, c claim) {
 				g.taken = m.wall
 			}
 		})
+		if per == scheduler.PerCluster {
+			m.noteTaker(w.gate.Limit, LaneRef{SessionID(c.session), c.lane}, false)
+		}
 		if l := m.stateOf(w.line()); w.account > l.floor {
 			l.floor = w.account
 			m.lines.Set(l)

@@ -14,9 +14,9 @@ import (
 
 type waiter struct {
 	*scheduler.Job
-	gate           gateID
-	fence          uint64 // 0: a pivot, which is before the waiters of its queue or user
-	account        int64  // of its user, in stepWaiters.firsts
+	gate    gateID
+	fence   uint64 // 0: a pivot, which is before the waiters of its queue or user
+	account int64  // of its user, in stepWaiters.firsts
 }
 
 func (w *waiter) line() scheduler.Line { return scheduler.Line{Name: w.Queue, Limit: w.gate.Limit} }

@@ -17,6 +17,7 @@ type bypass struct {
 	passed  int64  // lease clock of the first time in this wait
 	session uint64 // that holds room for it; 0: none
 	lane    uint32
+	forRate bool // the job fitted, but a rate was spent; such a stamp ends with its hold
 }
 
 // hold is derived from the bypass that names a session.
@@ -118,13 +119,18 @@ func (m *machine) holdsInstead(s *session, live *sessionLive, lane uint32, pick 
 	if job == 0 {
 		return false
 	}
-	b, _ := m.passed.Get(uint64(job))
-	m.endHold(b.session)
-	m.endHold(s.id)
-	m.passed.Set(uint64(job), oldest)
-	m.enlistHold(uint64(job), oldest)
-	m.reoffer(s.id) // the job may fit already, if it waits in another lane
+	m.beginHold(job, oldest)
 	return true
+}
+
+// beginHold replaces the holds of a job and of the session that b names.
+func (m *machine) beginHold(job JobID, b bypass) {
+	before, _ := m.passed.Get(uint64(job))
+	m.endHold(before.session)
+	m.endHold(b.session)
+	m.passed.Set(uint64(job), b)
+	m.enlistHold(uint64(job), b)
+	m.reoffer(b.session) // the job may fit already, if it waits in another lane
 }
 
 // passedIn returns the job of one lane that a claim in the same or another lane passes with its pick.
@@ -166,7 +172,7 @@ func (m *machine) enlistHold(job uint64, b bypass) {
 	m.holders.Insert(b.session)
 }
 
-// endHold ends the hold of a session, if it has one. The job keeps its stamp.
+// endHold ends the hold of a session, if it has one. A job that did not fit keeps its stamp.
 func (m *machine) endHold(session uint64) {
 	live := m.live[session]
 	if live == nil || live.hold == nil {
@@ -174,7 +180,11 @@ func (m *machine) endHold(session uint64) {
 	}
 	job := uint64(live.hold.job.ID)
 	b, _ := m.passed.Get(job)
-	m.passed.Set(job, bypass{passed: b.passed})
+	if b.forRate {
+		m.passed.Delete(job)
+	} else {
+		m.passed.Set(job, bypass{passed: b.passed})
+	}
 	live.hold = nil
 	m.holders.Delete(session)
 	m.reoffer(session)
@@ -214,6 +224,9 @@ func (m *machine) Passed(limit int) (list []PassedJob) {
 	m.passed.Scan(func(id uint64, b bypass) bool {
 		if len(list) == limit {
 			return false
+		}
+		if b.forRate {
+			return true
 		}
 		rec, _ := m.jobs.FindActive(id)
 		p := PassedJob{Job: rec.Job, PassedMs: m.lease - b.passed}

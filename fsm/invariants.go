@@ -16,7 +16,7 @@ func (m *machine) CheckInvariants() error {
 		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex(), resume: newResumeCheck()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkMeters, c.checkWarmths,
-		c.checkWaits, c.checkDependencies, c.checkResume, c.checkValues, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
+		c.checkWaits, c.checkRefusals, c.checkDependencies, c.checkResume, c.checkValues, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}

@@ -89,7 +89,7 @@ func checkUse(s *session, want, have *workerUse) error {
 func (c *check) checkHolds() (err error) {
 	m, holds := c.m, 0
 	m.passed.Scan(func(id uint64, b bypass) bool {
-		if !m.board.Has(JobID(id)) || b.passed > m.lease || b.passed < 0 {
+		if !m.board.Has(JobID(id)) || b.passed > m.lease || b.passed < 0 || b.forRate && b.session == 0 {
 			err = fmt.Errorf("job %d was passed at %d, and is not pending or that is in the future", id, b.passed)
 		} else if b.session != 0 {
 			holds++

@@ -18,6 +18,8 @@ type Opening struct {
 	Queues []string
 	// Shared is true if the claim holds memory or resources that the worker's other lanes can use.
 	Shared bool
+	// Holders are the lanes that keep a slot free for a rate that opens. They go first.
+	Holders []LaneRef
 
 	lift scheduler.Lift
 	uses scheduler.Shape

@@ -114,12 +114,19 @@ func (p *promises) pending() []*worldJob {
 }
 
 // isPromised reports whether the bound covers a job: the jobs with which it shares a limit must be
-// in its queue, and need no less of a worker.
+// in its queue, and need no less of a worker. A rate per cluster that reopens within hold_after does
+// not count for a job that needs only a slot.
 func (p *promises) isPromised(j *logv1.NewJob) bool {
+	costRate := p.cluster.GetCostRate()
+	reopens := p.cluster.GetRate() != nil || worldMaxCost*costRate.GetPeriodMs() < worldHoldMs*costRate.GetAmount()
+	holdsSlot := reopens && j.GetMemoryBytes() == 0 && j.GetLimits().GetNeeds() == ""
 	return !slices.ContainsFunc(p.sorts, func(s *jobSort) bool {
 		o := s.spec
 		shares := o.GetUser() == j.GetUser() && (p.perUserTotal > 0 || p.perUserInQueue > 0 && o.GetQueue() == j.GetQueue())
 		for _, limit := range strings.Fields(j.GetLimits().GetLimitedBy()) {
+			if limit == "api" && holdsSlot {
+				continue
+			}
 			shares = shares || strings.Contains(o.GetLimits().GetLimitedBy(), limit) && (limit == "api" || o.GetUser() == j.GetUser())
 		}
 		return shares && (o.GetQueue() != j.GetQueue() || o.GetKind() != j.GetKind() || o.GetMemoryBytes() < j.GetMemoryBytes() ||

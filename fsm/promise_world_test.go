@@ -23,6 +23,7 @@ const (
 	worldHeartbeatMs = 2_000
 	worldLeaseMs     = 6_000
 	worldMaxRunMs    = 3_000
+	worldMaxCost     = 200
 )
 
 // traits are what a world has. Each is drawn on its own.
@@ -178,7 +179,7 @@ func (w *world) drawWorkers() {
 // compared. C and D have two sorts each, of which one can pass the other.
 func (w *world) drawSorts() {
 	draw := func(user string, shared bool) *jobSort {
-		l, limits := &logv1.Limits{Cost: proto.Int64(int64(20 + w.below(180)))}, ""
+		l, limits := &logv1.Limits{Cost: proto.Int64(int64(20 + w.below(worldMaxCost-20)))}, ""
 		s := &jobSort{spec: &logv1.NewJob{Kind: "k", Queue: "q", User: user, Limits: l}, runMs: 200 + w.below(worldMaxRunMs*2/3-200), count: pick(&w.dice, 1, 3, 3)}
 		if shared && w.cluster != nil {
 			limits = "api\n"
@@ -281,6 +282,10 @@ func (w *world) advance(until int64) {
 	}
 	before := w.wall
 	w.wall, w.mono = max(next, w.wall+1), w.mono+max(next-w.wall, 1)
+	var holders []fsm.LaneRef
+	for _, o := range w.m.DueOpenings(w.wall) {
+		holders = append(holders, o.Holders...)
+	}
 	w.send()
 	if before < w.pausedFrom && w.pausedFrom <= w.wall && w.wall < w.pausedUntil {
 		w.pausedFrom = w.wall
@@ -291,7 +296,7 @@ func (w *world) advance(until int64) {
 			w.work(k, before/1000 != w.wall/1000)
 		}
 	}
-	w.fill()
+	w.fill(holders)
 }
 
 // work sends what a live worker has to report. Once a second it may break or be killed.
@@ -339,8 +344,13 @@ func (w *world) finish(k *worker, r *worldRun) {
 
 func (s *jobSort) track() [2]string { return [2]string{s.spec.GetQueue(), s.spec.GetKind()} }
 
-// fill claims until no lane gets a job. As the leader arranges it, the lanes take turns.
-func (w *world) fill() {
+// fill claims until no lane gets a job. As the leader arranges it, the lanes take turns, after those
+// that hold a slot for a rate that has just opened.
+func (w *world) fill(holders []fsm.LaneRef) {
+	holds := func(l worldLane) int64 {
+		return count(slices.Contains(holders, fsm.LaneRef{Session: fsm.SessionID(l.session), Lane: uint32(l.lane)}))
+	}
+	slices.SortStableFunc(w.lanes, func(a, b worldLane) int { return cmp.Compare(holds(b), holds(a)) })
 	for w.err == nil {
 		at := slices.IndexFunc(w.lanes, func(l worldLane) bool { return w.m.Peek(fsm.SessionID(l.session), uint32(l.lane)) == fsm.PeekJob })
 		if at < 0 {

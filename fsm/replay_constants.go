@@ -470,6 +470,12 @@ const (
 	maxGateTimerMs = MaxPeriodMs
 	// maxHoldDoublings is how often the length of a hold on a limit can double.
 	maxHoldDoublings = 5
+	// maxRefusedJobs is how many rate-limited jobs a gate remembers.
+	maxRefusedJobs = 1000
+	// trustedRefusals is how many refusals in a row of one job always pause its limit.
+	trustedRefusals = 2
+	// standAsideMs is how long a refused job leaves an open limit to other jobs.
+	standAsideMs = 10_000
 )
 
 // IDs and hashes.

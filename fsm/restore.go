@@ -346,7 +346,7 @@ func (m *machine) loadSchedules(k kind, body []byte) error {
 		return err
 	case kindBypass:
 		r, err := decode(body, &logv1.BypassRecord{})
-		m.passed.Load(r.GetJob(), bypass{passed: r.GetPassedMs(), session: r.GetSession(), lane: r.GetLane()})
+		m.passed.Load(r.GetJob(), bypass{passed: r.GetPassedMs(), session: r.GetSession(), lane: r.GetLane(), forRate: r.GetForRate()})
 		return err
 	case kindTrack:
 		r, err := decode(body, &logv1.TrackRecord{})

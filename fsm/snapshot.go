@@ -104,7 +104,7 @@ func (s *snapshot) write(e *encoder) {
 	s.apiKeys.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindAPIKey, k) })
 	s.audit.Scan(func(a *logv1.AuditRecord) bool { return e.frame(kindAudit, a) })
 	s.passed.Scan(func(job uint64, b bypass) bool {
-		return e.frame(kindBypass, &logv1.BypassRecord{Job: job, PassedMs: b.passed, Session: b.session, Lane: b.lane})
+		return e.frame(kindBypass, &logv1.BypassRecord{Job: job, PassedMs: b.passed, Session: b.session, Lane: b.lane, ForRate: b.forRate})
 	})
 	s.tracks.Scan(func(t *track) bool { return e.frame(kindTrack, t) })
 	s.userSettings.Scan(func(name string, own *logv1.UserSettings) bool {
@@ -116,6 +116,7 @@ func (s *snapshot) write(e *encoder) {
 	s.revoked.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindRevokedKey, k) })
 	s.writeRepairs(e)
 	s.checkpoints.Scan(func(c *checkpoint) bool { return e.frame(kindCheckpoint, s.wholeCheckpoint(c, &value, &output)) })
+	s.refusals.Scan(func(r refusals) bool { return e.frame(kindRefusals, r.record()) })
 }
 
 // headerRules: 1 is not written.
@@ -183,7 +184,8 @@ const (
 	kindVisit
 	kindRepair
 	kindCheckpoint
-	kindEnd kind = 255
+	kindRefusals      // since version 10
+	kindEnd      kind = 255
 )
 
 // DamagedError says that a snapshot is not what was written, and where that was noticed.

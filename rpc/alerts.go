@@ -90,6 +90,7 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 	now.Failures = s.failures.Select(now.ClockMs-time.Hour.Milliseconds(), func(k failures.Kind) bool { return selected(k.Queue) && c.SeesName(k.Queue) })
 	now.Attempts = s.failingAttempts(ctx, insight, loads, now.ClockMs)
 	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })
+	now.Refused = slices.DeleteFunc(insight.Refused(), func(r fsm.RefusedJob) bool { return !ownJob(ctx, r.Job) })
 	failing := insight.FailingSchedules(explain.MinFailedRuns)
 	slices.SortFunc(failing, func(a, b fsm.FailingSchedule) int { return cmp.Compare(b.InARow, a.InARow) })
 	now.FailingSchedules = filtered(failing, maxSubjects, func(f fsm.FailingSchedule) bool {

@@ -102,6 +102,9 @@ type Offer struct {
 
 	CannotResume bool // the worker gets no job whose Shape has Resumes
 	IgnoresKept  bool // Next goes as if no job had kept a turn
+
+	// Opens, unless nil, reports whether Next treats a closed limit per cluster as open.
+	Opens func(limit string) bool
 }
 
 // TakesJob reports whether a job may go to the offer. Exclusions and the filter are by job and

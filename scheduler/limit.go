@@ -150,5 +150,9 @@ func (n *Narrowing) has(f *Flow) bool {
 
 // takes reports whether the offer can take the jobs of a shape now.
 func (s *search) takes(l *starLine) bool {
-	return s.offer.Fits(&l.uses) && !l.isShut(s.lifted) && (s.offer.Only == nil || s.offer.Only.has(l.uses.Flow))
+	lifted := s.lifted
+	if shared := l.limits[PerCluster]; s.offer.Opens != nil && shared != nil && shared.closed && s.offer.Opens(l.uses.Flow.Limits[PerCluster]) {
+		lifted = shared
+	}
+	return s.offer.Fits(&l.uses) && !l.isShut(lifted) && (s.offer.Only == nil || s.offer.Only.has(l.uses.Flow))
 }

@@ -89,6 +89,12 @@ groups:
         annotations:
           summary: Jobs in queue {{ $labels.queue }} wait for a limit.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#a-limit-is-exhausted
+      - alert: FairlaneJobRateLimited
+        expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="job_rate_limited"})
+        for: 5m
+        annotations:
+          summary: A job in queue {{ $labels.queue }} keeps being rate limited while others succeed.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#a-job-keeps-being-rate-limited
       - alert: FairlaneJobsBlocked
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind=~"queue_paused|at_limit|job_passed"})
         for: 15m

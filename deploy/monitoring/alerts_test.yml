@@ -84,6 +84,7 @@ tests:
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="schedule_failing", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="schedule_missed", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="limit_exhausted", severity="warning", queue="q"}', values: 1x20 stale }
+      - { series: 'fairlane_alerts{job="a", instance="n1", kind="job_rate_limited", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="queue_paused", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="jobs_evicted", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="quota_full", severity="warning"}', values: 1x20 stale }
@@ -109,6 +110,7 @@ tests:
           - { labels: '{alertname="FairlaneScheduleFailing", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneScheduleMissed", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneLimitExhausted", severity="warning", job="a", queue="q"}', value: 1 }
+          - { labels: '{alertname="FairlaneJobRateLimited", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneJobsBlocked", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneJobsEvicted", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneQuotaFillingUp", severity="warning", job="a"}', value: 1 }

@@ -35,6 +35,7 @@ var Conditions = []Condition{
 	{Kind: "limit_paused"},
 	{Kind: "limit_debt"},
 	{Kind: "limit_exhausted"},
+	{Kind: "job_rate_limited"},
 	{Kind: "at_limit"},
 	{Kind: "job_passed"},
 	{Kind: "key_ends"},

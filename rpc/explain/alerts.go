@@ -54,6 +54,8 @@ type Situation struct {
 	Quotas           []fsm.QuotaUse
 	// Evicted are the queues that lost finished jobs within EvictedForMs.
 	Evicted []fsm.QueueLoad
+	// Refused jobs keep being rate limited while others succeed.
+	Refused []fsm.RefusedJob
 }
 
 // WaitingQueue is a queue in which jobs wait, and what binds the oldest of them.
@@ -79,7 +81,7 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 	}
 	failedJobs := failureAlerts(s)
 	list = slices.Concat(list, failedJobs, attemptAlerts(s, failedJobs), failingScheduleAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s),
-		fullAlerts(s), evictionAlerts(s), quotaAlerts(s), bypassAlerts(s.Bypassing))
+		refusedAlerts(s), fullAlerts(s), evictionAlerts(s), quotaAlerts(s), bypassAlerts(s.Bypassing))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{

@@ -174,6 +174,28 @@ func exhaustedAlert(q WaitingQueue, alert *v1.Alert) bool {
 	return false
 }
 
+// refusedAlerts name, for each queue, the oldest job that keeps being rate limited.
+func refusedAlerts(s *Situation) (list []*v1.Alert) {
+	byQueue := make(map[string]*v1.Alert)
+	for _, r := range s.Refused {
+		queue, id := r.Job.GetQueue(), r.Job.GetId()
+		alert := byQueue[queue]
+		if alert == nil {
+			alert = &v1.Alert{Level: warning, Kind: "job_rate_limited", Queue: queue, Job: id}
+			byQueue[queue], list = alert, append(list, alert)
+		}
+		if alert.Count++; id > alert.Job {
+			continue
+		}
+		alert.Job, alert.User = id, r.Job.GetUser()
+		alert.Title = fmt.Sprintf("Job %d in queue %s was rate limited %d times in a row, while other jobs under limit %s succeeded.", id, queue,
+			r.Count, r.Limit)
+		alert.Detail = fmt.Sprintf("It is retried with a backoff and no longer pauses the limit. If its request is too large for the provider, "+
+			"cancel it with fairlane job cancel %d.", id)
+	}
+	return list
+}
+
 // bypassText says why a job went ahead of its turn; empty if it did not.
 func bypassText(d *logv1.DecisionRecord) string {
 	text := "it went ahead of its turn"

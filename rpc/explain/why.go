@@ -306,11 +306,11 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	case fsm.BoundWorkerResource:
 		return resourceText(c)
 	case fsm.BoundHeldForOther:
-		return fmt.Sprintf("%s holds room for job %d, which smaller jobs have passed for too long", workerText(c.Lane), c.Head)
+		return fmt.Sprintf("%s holds room for job %d, which other jobs would keep passing", workerText(c.Lane), c.Head)
 	case fsm.BoundWorkerBackoff:
 		return backoffText(a, c)
 	case fsm.BoundHold:
-		return laneText(c.Lane) + " holds room for it and starts it as soon as it fits"
+		return laneText(c.Lane) + " holds room for it and starts it as soon as it can"
 	case fsm.BoundLimitRunning:
 		return fmt.Sprintf("%s is running %d of at most %d jobs (max_running)", boundGate(c), c.Value, c.Most)
 	case fsm.BoundLimitRate:

@@ -3453,8 +3453,10 @@ type BypassRecord struct {
 	// passed_ms on the lease clock is when that first happened in this wait.
 	PassedMs int64 `protobuf:"varint,2,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
 	// session and lane hold room for the job; session 0: none does.
-	Session       uint64 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"`
-	Lane          uint32 `protobuf:"varint,4,opt,name=lane,proto3" json:"lane,omitempty"`
+	Session uint64 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"`
+	Lane    uint32 `protobuf:"varint,4,opt,name=lane,proto3" json:"lane,omitempty"`
+	// for_rate: the job was passed only because a rate was spent. Since rules 10.
+	ForRate       bool `protobuf:"varint,5,opt,name=for_rate,json=forRate,proto3" json:"for_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3515,6 +3517,13 @@ func (x *BypassRecord) GetLane() uint32 {
 		return x.Lane
 	}
 	return 0
+}
+
+func (x *BypassRecord) GetForRate() bool {
+	if x != nil {
+		return x.ForRate
+	}
+	return false
 }
 
 // TrackRecord is how the latest jobs of one queue and kind ended on a live worker.
@@ -3841,9 +3850,12 @@ type GateRecord struct {
 	PausedByJob uint64 `protobuf:"varint,16,opt,name=paused_by_job,json=pausedByJob,proto3" json:"paused_by_job,omitempty"`
 	// steps_due_ms is when the first waiting step can go, or last could. steps_queue had the latest
 	// step. steps_passed: a job has since started out of turn. Since rules 10.
-	StepsDueMs    int64  `protobuf:"varint,30,opt,name=steps_due_ms,json=stepsDueMs,proto3" json:"steps_due_ms,omitempty"`
-	StepsQueue    string `protobuf:"bytes,31,opt,name=steps_queue,json=stepsQueue,proto3" json:"steps_queue,omitempty"`
-	StepsPassed   bool   `protobuf:"varint,32,opt,name=steps_passed,json=stepsPassed,proto3" json:"steps_passed,omitempty"`
+	StepsDueMs  int64  `protobuf:"varint,30,opt,name=steps_due_ms,json=stepsDueMs,proto3" json:"steps_due_ms,omitempty"`
+	StepsQueue  string `protobuf:"bytes,31,opt,name=steps_queue,json=stepsQueue,proto3" json:"steps_queue,omitempty"`
+	StepsPassed bool   `protobuf:"varint,32,opt,name=steps_passed,json=stepsPassed,proto3" json:"steps_passed,omitempty"`
+	// The lane that got the last start under a rate, unless it had held room for it. Since rules 10.
+	TakerSession  uint64 `protobuf:"varint,33,opt,name=taker_session,json=takerSession,proto3" json:"taker_session,omitempty"`
+	TakerLane     uint32 `protobuf:"varint,34,opt,name=taker_lane,json=takerLane,proto3" json:"taker_lane,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4011,6 +4023,162 @@ func (x *GateRecord) GetStepsPassed() bool {
 	return false
 }
 
+func (x *GateRecord) GetTakerSession() uint64 {
+	if x != nil {
+		return x.TakerSession
+	}
+	return 0
+}
+
+func (x *GateRecord) GetTakerLane() uint32 {
+	if x != nil {
+		return x.TakerLane
+	}
+	return 0
+}
+
+// RefusalsRecord lists the jobs whose latest attempts were rate limited, the least recent first.
+// Since rules 10.
+type RefusalsRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Limit string                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// target is unset for the whole limit.
+	Target        *LimitTarget  `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Jobs          []*RefusedJob `protobuf:"bytes,3,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefusalsRecord) Reset() {
+	*x = RefusalsRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefusalsRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefusalsRecord) ProtoMessage() {}
+
+func (x *RefusalsRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefusalsRecord.ProtoReflect.Descriptor instead.
+func (*RefusalsRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *RefusalsRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *RefusalsRecord) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *RefusalsRecord) GetJobs() []*RefusedJob {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+type RefusedJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	// count is the refusals in a row, of which backoffs delayed only the job.
+	Count    uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Backoffs uint32 `protobuf:"varint,3,opt,name=backoffs,proto3" json:"backoffs,omitempty"`
+	// witnessed: another job has succeeded since the last refusal.
+	Witnessed bool `protobuf:"varint,4,opt,name=witnessed,proto3" json:"witnessed,omitempty"`
+	// aside_ms is the job's due time while it lets other jobs try first.
+	AsideMs       int64 `protobuf:"varint,5,opt,name=aside_ms,json=asideMs,proto3" json:"aside_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefusedJob) Reset() {
+	*x = RefusedJob{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefusedJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefusedJob) ProtoMessage() {}
+
+func (x *RefusedJob) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefusedJob.ProtoReflect.Descriptor instead.
+func (*RefusedJob) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *RefusedJob) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *RefusedJob) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RefusedJob) GetBackoffs() uint32 {
+	if x != nil {
+		return x.Backoffs
+	}
+	return 0
+}
+
+func (x *RefusedJob) GetWitnessed() bool {
+	if x != nil {
+		return x.Witnessed
+	}
+	return false
+}
+
+func (x *RefusedJob) GetAsideMs() int64 {
+	if x != nil {
+		return x.AsideMs
+	}
+	return 0
+}
+
 // BucketRecord holds units + fraction / period_ms.
 type BucketRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4025,7 +4193,7 @@ type BucketRecord struct {
 
 func (x *BucketRecord) Reset() {
 	*x = BucketRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4205,7 @@ func (x *BucketRecord) String() string {
 func (*BucketRecord) ProtoMessage() {}
 
 func (x *BucketRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4218,7 @@ func (x *BucketRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
 func (*BucketRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BucketRecord) GetAmount() int64 {
@@ -4102,7 +4270,7 @@ type LineRecord struct {
 
 func (x *LineRecord) Reset() {
 	*x = LineRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4114,7 +4282,7 @@ func (x *LineRecord) String() string {
 func (*LineRecord) ProtoMessage() {}
 
 func (x *LineRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4127,7 +4295,7 @@ func (x *LineRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
 func (*LineRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LineRecord) GetLine() string {
@@ -4177,7 +4345,7 @@ type AccountRecord struct {
 
 func (x *AccountRecord) Reset() {
 	*x = AccountRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4189,7 +4357,7 @@ func (x *AccountRecord) String() string {
 func (*AccountRecord) ProtoMessage() {}
 
 func (x *AccountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4202,7 +4370,7 @@ func (x *AccountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
 func (*AccountRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AccountRecord) GetUser() string {
@@ -4291,7 +4459,7 @@ type WarmRecord struct {
 
 func (x *WarmRecord) Reset() {
 	*x = WarmRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4471,7 @@ func (x *WarmRecord) String() string {
 func (*WarmRecord) ProtoMessage() {}
 
 func (x *WarmRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4484,7 @@ func (x *WarmRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
 func (*WarmRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WarmRecord) GetSession() uint64 {
@@ -4359,7 +4527,7 @@ type OvertakenRecord struct {
 
 func (x *OvertakenRecord) Reset() {
 	*x = OvertakenRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4539,7 @@ func (x *OvertakenRecord) String() string {
 func (*OvertakenRecord) ProtoMessage() {}
 
 func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4552,7 @@ func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OvertakenRecord.ProtoReflect.Descriptor instead.
 func (*OvertakenRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OvertakenRecord) GetJob() uint64 {
@@ -4428,7 +4596,7 @@ type LimitHoldRecord struct {
 
 func (x *LimitHoldRecord) Reset() {
 	*x = LimitHoldRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4440,7 +4608,7 @@ func (x *LimitHoldRecord) String() string {
 func (*LimitHoldRecord) ProtoMessage() {}
 
 func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4453,7 +4621,7 @@ func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitHoldRecord.ProtoReflect.Descriptor instead.
 func (*LimitHoldRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LimitHoldRecord) GetLimit() string {
@@ -4554,7 +4722,7 @@ type EdgeRecord struct {
 
 func (x *EdgeRecord) Reset() {
 	*x = EdgeRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4566,7 +4734,7 @@ func (x *EdgeRecord) String() string {
 func (*EdgeRecord) ProtoMessage() {}
 
 func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4579,7 +4747,7 @@ func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
 func (*EdgeRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EdgeRecord) GetPrerequisite() uint64 {
@@ -4630,7 +4798,7 @@ type FollowUpRecord struct {
 
 func (x *FollowUpRecord) Reset() {
 	*x = FollowUpRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +4810,7 @@ func (x *FollowUpRecord) String() string {
 func (*FollowUpRecord) ProtoMessage() {}
 
 func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +4823,7 @@ func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
 func (*FollowUpRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FollowUpRecord) GetNumber() uint64 {
@@ -4730,7 +4898,7 @@ type VisitRecord struct {
 
 func (x *VisitRecord) Reset() {
 	*x = VisitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4742,7 +4910,7 @@ func (x *VisitRecord) String() string {
 func (*VisitRecord) ProtoMessage() {}
 
 func (x *VisitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4755,7 +4923,7 @@ func (x *VisitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitRecord.ProtoReflect.Descriptor instead.
 func (*VisitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *VisitRecord) GetNumber() uint64 {
@@ -4870,7 +5038,7 @@ type RepairRecord struct {
 
 func (x *RepairRecord) Reset() {
 	*x = RepairRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +5050,7 @@ func (x *RepairRecord) String() string {
 func (*RepairRecord) ProtoMessage() {}
 
 func (x *RepairRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +5063,7 @@ func (x *RepairRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRecord.ProtoReflect.Descriptor instead.
 func (*RepairRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RepairRecord) GetNumber() uint64 {
@@ -4971,7 +5139,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4983,7 +5151,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4996,7 +5164,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CheckpointRecord) GetOwner() uint64 {
@@ -5184,7 +5352,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5196,7 +5364,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5209,7 +5377,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -5514,12 +5682,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x12,\n" +
-	"\x05about\x18\x06 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"k\n" +
+	"\x05about\x18\x06 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"\x86\x01\n" +
 	"\fBypassRecord\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x1b\n" +
 	"\tpassed_ms\x18\x02 \x01(\x03R\bpassedMs\x12\x18\n" +
 	"\asession\x18\x03 \x01(\x04R\asession\x12\x12\n" +
-	"\x04lane\x18\x04 \x01(\rR\x04lane\"\x8c\x02\n" +
+	"\x04lane\x18\x04 \x01(\rR\x04lane\x12\x19\n" +
+	"\bfor_rate\x18\x05 \x01(\bR\aforRate\"\x8c\x02\n" +
 	"\vTrackRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -5542,7 +5711,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\x8a\x05\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xce\x05\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -5569,7 +5738,21 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"stepsDueMs\x12\x1f\n" +
 	"\vsteps_queue\x18\x1f \x01(\tR\n" +
 	"stepsQueue\x12!\n" +
-	"\fsteps_passed\x18  \x01(\bR\vstepsPassed\"\x8b\x01\n" +
+	"\fsteps_passed\x18  \x01(\bR\vstepsPassed\x12#\n" +
+	"\rtaker_session\x18! \x01(\x04R\ftakerSession\x12\x1d\n" +
+	"\n" +
+	"taker_lane\x18\" \x01(\rR\ttakerLane\"\x8d\x01\n" +
+	"\x0eRefusalsRecord\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x12/\n" +
+	"\x04jobs\x18\x03 \x03(\v2\x1b.fairlane.log.v1.RefusedJobR\x04jobs\"\x89\x01\n" +
+	"\n" +
+	"RefusedJob\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1a\n" +
+	"\bbackoffs\x18\x03 \x01(\rR\bbackoffs\x12\x1c\n" +
+	"\twitnessed\x18\x04 \x01(\bR\twitnessed\x12\x19\n" +
+	"\baside_ms\x18\x05 \x01(\x03R\aasideMs\"\x8b\x01\n" +
 	"\fBucketRecord\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
@@ -5802,7 +5985,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -5844,44 +6027,46 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*LimitRecord)(nil),        // 37: fairlane.log.v1.LimitRecord
 	(*OverrideRecord)(nil),     // 38: fairlane.log.v1.OverrideRecord
 	(*GateRecord)(nil),         // 39: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 40: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 41: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 42: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 43: fairlane.log.v1.WarmRecord
-	(*OvertakenRecord)(nil),    // 44: fairlane.log.v1.OvertakenRecord
-	(*LimitHoldRecord)(nil),    // 45: fairlane.log.v1.LimitHoldRecord
-	(*EdgeRecord)(nil),         // 46: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 47: fairlane.log.v1.FollowUpRecord
-	(*VisitRecord)(nil),        // 48: fairlane.log.v1.VisitRecord
-	(*RepairRecord)(nil),       // 49: fairlane.log.v1.RepairRecord
-	(*CheckpointRecord)(nil),   // 50: fairlane.log.v1.CheckpointRecord
-	(*EndRecord)(nil),          // 51: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 52: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 53: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 54: fairlane.log.v1.State
-	(*Job)(nil),                // 55: fairlane.log.v1.Job
-	(*StepCounts)(nil),         // 56: fairlane.log.v1.StepCounts
-	(*Lane)(nil),               // 57: fairlane.log.v1.Lane
-	(*Result)(nil),             // 58: fairlane.log.v1.Result
-	(Reason)(0),                // 59: fairlane.log.v1.Reason
-	(Mode)(0),                  // 60: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 61: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 62: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 63: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 64: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 65: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 66: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 67: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 68: fairlane.log.v1.LimitNumbers
-	(CheckpointType)(0),        // 69: fairlane.log.v1.CheckpointType
+	(*RefusalsRecord)(nil),     // 40: fairlane.log.v1.RefusalsRecord
+	(*RefusedJob)(nil),         // 41: fairlane.log.v1.RefusedJob
+	(*BucketRecord)(nil),       // 42: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 43: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 44: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 45: fairlane.log.v1.WarmRecord
+	(*OvertakenRecord)(nil),    // 46: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 47: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 48: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 49: fairlane.log.v1.FollowUpRecord
+	(*VisitRecord)(nil),        // 50: fairlane.log.v1.VisitRecord
+	(*RepairRecord)(nil),       // 51: fairlane.log.v1.RepairRecord
+	(*CheckpointRecord)(nil),   // 52: fairlane.log.v1.CheckpointRecord
+	(*EndRecord)(nil),          // 53: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 54: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 55: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 56: fairlane.log.v1.State
+	(*Job)(nil),                // 57: fairlane.log.v1.Job
+	(*StepCounts)(nil),         // 58: fairlane.log.v1.StepCounts
+	(*Lane)(nil),               // 59: fairlane.log.v1.Lane
+	(*Result)(nil),             // 60: fairlane.log.v1.Result
+	(Reason)(0),                // 61: fairlane.log.v1.Reason
+	(Mode)(0),                  // 62: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 63: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 64: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 65: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 66: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 67: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 68: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 69: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 70: fairlane.log.v1.LimitNumbers
+	(CheckpointType)(0),        // 71: fairlane.log.v1.CheckpointType
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	52, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	54, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
 	7,  // 1: fairlane.log.v1.HeaderRecord.key_offsets:type_name -> fairlane.log.v1.KeyOffset
-	53, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	55, // 2: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	9,  // 3: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	54, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	55, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	56, // 4: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	57, // 5: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	10, // 6: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	11, // 7: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	11, // 8: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
@@ -5891,44 +6076,46 @@ var file_fairlane_log_v1_record_proto_depIdxs = []int32{
 	16, // 12: fairlane.log.v1.Charges.any:type_name -> fairlane.log.v1.Charges
 	17, // 13: fairlane.log.v1.Charges.meter:type_name -> fairlane.log.v1.Meter
 	18, // 14: fairlane.log.v1.Meter.limits:type_name -> fairlane.log.v1.MeteredLimit
-	56, // 15: fairlane.log.v1.Meter.steps:type_name -> fairlane.log.v1.StepCounts
-	57, // 16: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	58, // 17: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	58, // 15: fairlane.log.v1.Meter.steps:type_name -> fairlane.log.v1.StepCounts
+	59, // 16: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	60, // 17: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
 	23, // 18: fairlane.log.v1.TurnRecord.kept:type_name -> fairlane.log.v1.KeptTurn
 	26, // 19: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
 	0,  // 20: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	59, // 21: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
-	60, // 22: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	61, // 21: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	62, // 22: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
 	1,  // 23: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	61, // 24: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	63, // 24: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
 	30, // 25: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	54, // 26: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	62, // 27: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	56, // 26: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	64, // 27: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
 	2,  // 28: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
 	3,  // 29: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	63, // 30: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	64, // 31: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	65, // 32: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	66, // 33: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	67, // 34: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	67, // 35: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	68, // 36: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	67, // 37: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	40, // 38: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	40, // 39: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	54, // 40: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
-	54, // 41: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
-	4,  // 42: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
-	54, // 43: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
-	54, // 44: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
-	5,  // 45: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
-	63, // 46: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	69, // 47: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	65, // 30: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	66, // 31: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	67, // 32: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	68, // 33: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	69, // 34: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	69, // 35: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	70, // 36: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	69, // 37: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	42, // 38: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	42, // 39: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	69, // 40: fairlane.log.v1.RefusalsRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	41, // 41: fairlane.log.v1.RefusalsRecord.jobs:type_name -> fairlane.log.v1.RefusedJob
+	56, // 42: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	56, // 43: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	4,  // 44: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
+	56, // 45: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	56, // 46: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	5,  // 47: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
+	65, // 48: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	71, // 49: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -5945,7 +6132,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   46,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
