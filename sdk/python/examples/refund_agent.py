@@ -10,7 +10,7 @@ import openai
 from openai.types.chat import ChatCompletionMessageParam, ParsedChatCompletionMessage, ParsedFunctionToolCall
 from pydantic import BaseModel
 
-from fairlane import Discard, Run, task
+from fairlane import Discard, RateLimited, Run, task
 
 MODEL, FALLBACK = "gpt-5", "gpt-5-mini"
 provider = openai.OpenAI(max_retries=0)
@@ -43,18 +43,26 @@ def pay(refund: Refund, key: str) -> str:
 
 def ask(run: Run, messages: list[ChatCompletionMessageParam]) -> ParsedChatCompletionMessage[None]:
     def stream(model: str) -> ParsedChatCompletionMessage[None]:
-        with provider.chat.completions.stream(model=model, messages=messages, tools=TOOLS) as events:
+        with provider.chat.completions.stream(model=model, messages=messages, tools=TOOLS, stream_options={"include_usage": True}) as events:
             for event in events:
                 if event.type == "content.delta":
                     run.write(event.delta)
-            return events.get_final_completion().choices[0].message
+            completion = events.get_final_completion()
+        run.add_cost(completion.usage.total_tokens if completion.usage else 0)
+        return completion.choices[0].message
+
+    def call(name: str, model: str) -> ParsedChatCompletionMessage[None]:
+        try:
+            return run.step(f"{name}:{len(messages)}", stream, model)
+        except openai.RateLimitError as error:
+            raise RateLimited("llm", float(error.response.headers.get("retry-after", 1))) from error
 
     try:
-        return run.step(f"model:{len(messages)}", stream, MODEL)
+        return call("model", MODEL)
     except openai.APIStatusError as error:
         if error.status_code < 500:
             raise
-        return run.step(f"fallback:{len(messages)}", stream, FALLBACK)
+        return call("fallback", FALLBACK)
 
 
 def as_param(message: ParsedChatCompletionMessage[None]) -> ChatCompletionMessageParam:

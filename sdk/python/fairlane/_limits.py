@@ -41,6 +41,8 @@ class LimitSettings(TypedDict, total=False):
     """How many keys each user can have in use. Default: 100000."""
     queues: str | Sequence[str]
     """The queues whose jobs can name the limit; an empty list means every queue."""
+    steps: bool
+    """Whether the rates and pauses also apply to the steps of running jobs. Default: False."""
 
 
 class UserSettings(TypedDict, total=False):
@@ -65,6 +67,7 @@ _LIMIT = {
     "max_cost": Option("", "maxCost", "count"),
     "max_keys": Option("", "maxKeys", "count"),
     "queues": Option("queues", "names", "list"),
+    "steps": Option("", "steps", "bool"),
 }
 _USER = {"weight": Option("", "weight", "count"), "max_jobs": Option("", "maxJobs", "count"), "max_bytes": Option("", "maxBytes", "size")}
 

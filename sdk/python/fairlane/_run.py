@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -179,6 +180,7 @@ class Run(Resumable):
 
     _retries: Callable[[BaseException], bool] | None = None  # the task's retry_on and discard_on
     _executor_work: ExecutorWork | None = None  # only workers track it
+    _spent = 0  # the cost that this attempt has reported
     _captured = False  # an error tracker already has the handler's exception
     _retried: bool | None = None  # whether the handler's exception leads to another attempt; None until the handler has ended
 
@@ -345,13 +347,21 @@ class Run(Resumable):
     def set_cost(self, cost: int) -> None:
         """Report what this attempt actually cost, such as the tokens that it used: an int from 0 to 10**12.
 
-        The job's limits are charged or refunded the difference from the estimate. The last value is sent with the
-        outcome, also if the attempt fails, snoozes, is suspended or is cancelled. If the job is released or its claim is
-        lost, the estimate stands for the limits. The job keeps each attempt's cost, which every checkpoint also carries.
+        The value is the attempt's total, so use ``add_cost`` in steps. The job's limits are charged or refunded the
+        difference from the estimate. The latest value is sent with every checkpoint, with the outcome, and before a release.
         """
+        self._report_cost(cost, "set_cost")
+
+    def add_cost(self, cost: int) -> None:
+        """Add to the cost of this attempt. Call it inside a step's function, so that a replay does not report the cost again."""
+        self._report_cost(cost, "add_cost")
+
+    def _report_cost(self, cost: int, method: str) -> None:
         if not isinstance(cost, Integral) or isinstance(cost, bool) or not 0 <= int(cost) <= 10**12:
-            raise InvalidArgument(f"the cost is {cost!r}; set_cost expects an int from 0 to 10**12")
-        self._sink.set_cost(int(cost))
+            raise InvalidArgument(f"the cost is {cost!r}; {method} expects an int from 0 to 10**12")
+        with vars(self).setdefault("_spending", threading.RLock()):
+            self._spent = min(int(cost) + (self._spent if method == "add_cost" else 0), 10**12)
+            self._sink.set_cost(self._spent)
 
     def stopped(self, within: Duration = timedelta(0)) -> bool:
         """Return whether the handler should stop, waiting up to ``within``. Poll this in threads, which cannot be killed.

@@ -6,6 +6,7 @@ import inspect
 import re
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
+from datetime import timedelta
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
@@ -19,8 +20,8 @@ from ._conversion._values import Chosen, ValueChangedWarning, caller_level, read
 from ._errors import InvalidArgument
 from ._fakes._recording import RecordingRun
 from ._once import Once
-from ._options import RELATIONS, current_names, encode, without_none
-from ._options_gen import JOB, SCHEDULE, OptionArguments, Options, ScheduleOptions
+from ._options import RELATIONS, current_names, duration, encode, without_none
+from ._options_gen import JOB, SCHEDULE, Duration, OptionArguments, Options, ScheduleOptions
 from ._pickling import loader, running_module
 from ._run import Run
 
@@ -50,6 +51,7 @@ class Task(TaskBase, Generic[A, R]):
         self.schedules: list[dict[str, Any]] = []
         self.retry_on: tuple[type[BaseException], ...] | None = None
         self.discard_on: tuple[type[BaseException], ...] = ()
+        self.release_after: timedelta | None = None
         self._declared = args, result
         self._home = ""  # the module that created the task
         self._resolved: Signature | None = None
@@ -69,7 +71,7 @@ class Task(TaskBase, Generic[A, R]):
     def __reduce__(self) -> Any:
         if self.handler is None:
             return Task, (self.kind, *self._declared)
-        return _restore, (loader(self, self._callable, self._home), self.kind, self.retry_on, self.discard_on)
+        return _restore, (loader(self, self._callable, self._home), self.kind, self.retry_on, self.discard_on, self.release_after)
 
     @property
     def _callable(self) -> Callable[..., Any]:
@@ -300,6 +302,7 @@ class TaskMaker(Protocol):
 class _TaskOptions(OptionArguments, total=False):
     retry_on: Exceptions | None
     discard_on: Exceptions | None
+    release_after: Duration | None
 
 
 @overload
@@ -330,22 +333,37 @@ def task(handler: Callable[Concatenate[Run, P], R], /, **options: Unpack[_TaskOp
 def task(handler: Callable[P, Awaitable[R]], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
 @overload
 def task(handler: Callable[P, R], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
-def task(kind: Any = None, *, retry_on: Exceptions | None = None, discard_on: Exceptions | None = (), **defaults: Any) -> Any:
+def task(
+    kind: Any = None,
+    *,
+    retry_on: Exceptions | None = None,
+    discard_on: Exceptions | None = (),
+    release_after: Duration | None = None,
+    **defaults: Any,
+) -> Any:
     """Turn a function into a task: ``@task("image.resize", queue="manual")``, or just ``@task``.
 
     The kind is stored with each job. It defaults to the function's name without its module, so give one if you may rename
     the function while jobs are pending. An exception in ``discard_on`` fails the job permanently, and so does one that is
-    not in ``retry_on``, if that is given. The other keyword arguments are defaults for the task's jobs.
+    not in ``retry_on``, if that is given.
+
+    A step that waits for a named limit keeps its slot. With ``release_after``, the worker releases the job after that long,
+    which frees its slot and its coordinator. Code outside steps then runs again.
+
+    The other keyword arguments are defaults for the task's jobs.
     """
     if callable(kind):
-        return task(retry_on=retry_on, discard_on=discard_on, **defaults)(kind)
+        return task(retry_on=retry_on, discard_on=discard_on, release_after=release_after, **defaults)(kind)
     Task("task" if kind is None else kind, **defaults)  # a mistake is reported on its own line
     retried = None if retry_on is None else _exception_classes(retry_on, "retry_on")
     discarded = () if discard_on is None else _exception_classes(discard_on, "discard_on")
+    patience = None if release_after is None else duration(release_after, "release_after")
+    if patience is not None and patience <= timedelta(0):
+        raise InvalidArgument(f"release_after is {release_after!r}; give a positive duration, such as 30, or omit it to keep the slot")
 
     def decorate(handler: Callable[..., Any], /) -> Task[Any, Any]:
         made: FunctionTask[..., Any] = FunctionTask(kind or _default_kind(handler), **defaults)
-        made.retry_on, made.discard_on = retried, discarded
+        made.retry_on, made.discard_on, made.release_after = retried, discarded, patience
         made._handle(handler)
         return made
 
@@ -360,9 +378,11 @@ def _default_kind(handler: Callable[..., Any]) -> str:
     return name
 
 
-def _restore(load: Callable[[], Any], kind: str, retry_on: Exceptions | None, discard_on: Exceptions) -> Any:
+def _restore(
+    load: Callable[[], Any], kind: str, retry_on: Exceptions | None, discard_on: Exceptions, release_after: timedelta | None = None
+) -> Any:
     found = load()
-    return found if isinstance(found, Task) else task(kind, retry_on=retry_on, discard_on=discard_on)(found)
+    return found if isinstance(found, Task) else task(kind, retry_on=retry_on, discard_on=discard_on, release_after=release_after)(found)
 
 
 def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None, discard_on: Exceptions = ()) -> Any:  # pyright: ignore[reportUnusedFunction]

@@ -98,7 +98,7 @@ class RecordingRun(Run):
 
     @property
     def actual_cost(self) -> int | None:
-        """The last value that the handler passed to ``set_cost``."""
+        """The total that the handler reported with ``set_cost`` and ``add_cost``."""
         return self._recorder.cost
 
     def stop(self, why: type[Stopped] = Cancelled) -> None:

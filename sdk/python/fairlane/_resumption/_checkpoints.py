@@ -11,7 +11,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from .._conversion._payloads import CHECKPOINT_THRESHOLD, REFERENCE_BYTES, Payloads
 from .._errors import FairlaneError, InvalidArgument, SignalTimeout, body_error, permanent
@@ -20,6 +20,7 @@ from .._requests import MAX_BYTES, MAX_JOBS, oversized
 from .._results import LIST_PREREQUISITES, decode_page
 
 SAVE = "ResumeService/SaveCheckpoints"
+AWAIT = "ResumeService/AwaitSteps"
 LIST = "ResumeService/ListCheckpoints"
 ENQUEUE = "ResumeService/EnqueueChildren"
 SIGNAL_JOB = "ResumeService/SignalJob"
@@ -168,10 +169,25 @@ class Checkpoints(ABC):
         saved = self._known[type, name]
         return self._value(saved), self._value(saved, "output")
 
-    def begin_step(self) -> bool:
-        """Confirm the claim before a step's function, and report whether the job must be released instead."""
+    def begin_step(self) -> tuple[bool, bool]:
+        """Confirm the claim before a step's function. Report whether the job must be released instead, and whether steps need grants."""
         self._confirm()
-        return False
+        return False, False
+
+    def enter_step(self, step: int, parent: int) -> bool:
+        """Count a step that needs a grant, and report whether it may start. This sends no request."""
+        raise NotImplementedError
+
+    def await_grant(self, step: int) -> Literal["start", "wait", "release"]:
+        """Wait briefly for a grant, and say what the step should do."""
+        raise NotImplementedError
+
+    def leave_step(self, step: int) -> None:
+        """Stop counting a step. This sends no request."""
+        raise NotImplementedError
+
+    def _stamp(self) -> Message:
+        return {"sequence": str(next(self._sequence))}
 
     def can_replay(self) -> bool:
         """Report whether the cluster records errors and waits."""
@@ -195,14 +211,14 @@ class Checkpoints(ABC):
 
     def exchange(self, fields: Message) -> Message:
         """Send a SaveCheckpoints request, and return the response."""
-        sequence = next(self._sequence)
+        stamp = self._stamp()
         try:
-            response = self._send(SAVE, {"sequence": str(sequence), **fields, **({"replay": True} if self._replay else {})})
+            response = self._send(SAVE, {**stamp, **fields, **({"replay": True} if self._replay else {})})
         except FairlaneError as error:
             _classify(error)
             raise
         for new in fields.get("checkpoints", ()):
-            self._keep({**new, "sequence": sequence})
+            self._keep({**new, "sequence": int(stamp["sequence"])})
         if response.get("warning"):
             self.warn(response["warning"])
         return response

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from .._control import explaining_old_nodes
 from .._errors import FairlaneError
-from .._network._core import Call, Message
+from .._network._core import ATTEMPT, Call, Message, Scope
 from .._network._http import clock, run
 from .._run import Cancelled, ClaimLost, Draining
 from .._workers._lease import Claim, State
-from ._checkpoints import ENQUEUE, LIST, QUOTA_REASONS, SAVE, Checkpoints
+from ._checkpoints import AWAIT, ENQUEUE, LIST, QUOTA_REASONS, SAVE, Checkpoints
+from ._grants import Grants
 
 if TYPE_CHECKING:
     from .._workers._session import Session
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 QUOTA_PATIENCE = 60.0  # seconds for which a save is resent while a quota rejects it
 QUOTA_PAUSE = 1.0  # seconds between those requests
 COST_PATIENCE = 3.0  # seconds for which reporting the cost can delay a release
+GRANT_PATIENCE = 0.1  # seconds after which a waiting step checks whether it has been cancelled
 _CONFIRMATIONS = 3  # before one step; a cluster that is slower than a third of the lease must not prevent all steps
 
 
@@ -35,6 +38,7 @@ class ClaimCheckpoints(Checkpoints):
         self._confirmed = -math.inf  # when the latest successful save was sent
         self._confirming = threading.Lock()
         self._must_release = False  # the cluster has no space for another step
+        self.grants = Grants(claim, self._sequence)
 
     def _confirm(self) -> None:
         with self._confirming:
@@ -42,13 +46,30 @@ class ClaimCheckpoints(Checkpoints):
             for _ in range(_CONFIRMATIONS):
                 if clock() - self._confirmed < self._claim.lease / 3:
                     break
-                self._send(SAVE, {"sequence": str(next(self._sequence)), "startsStep": True})
+                self._send(SAVE, {**self._stamp(), "startsStep": True})
         if why := self._claim.why:
             raise why
 
-    def begin_step(self) -> bool:
+    def begin_step(self) -> tuple[bool, bool]:
         self._confirm()
-        return self._must_release or self._session.draining
+        return self._must_release or self._session.draining, self.grants.revision >= 0
+
+    def enter_step(self, step: int, parent: int) -> bool:
+        return self.grants.enter(step, parent, functools.partial(self._send, AWAIT))
+
+    def await_grant(self, step: int) -> Literal["start", "wait", "release"]:
+        if self._must_release or self._session.draining:
+            return "release"
+        if self.grants.take(step, GRANT_PATIENCE):
+            self._confirm()
+            return "start"
+        return "release" if self.grants.has_waited_too_long() else "wait"
+
+    def leave_step(self, step: int) -> None:
+        self.grants.leave(step)
+
+    def _stamp(self) -> Message:
+        return self.grants.stamp()
 
     def save(self, *args: Any, **options: Any) -> Message:
         self._claim.saves.add(threading.get_ident())
@@ -64,7 +85,7 @@ class ClaimCheckpoints(Checkpoints):
     def report_cost(self) -> None:
         """Try to store the attempt's cost, which a release cannot carry."""
         session = self._session
-        message = {**self._credentials(SAVE), "sequence": str(next(self._sequence))}
+        message = {**self._credentials(SAVE), **self._stamp()}
         with contextlib.suppress(FairlaneError):
             run(session.core.call(SAVE, lambda _: message, call=Call(harmless=True), scope=session.scope, deadline=clock() + COST_PATIENCE))
 
@@ -84,20 +105,20 @@ class ClaimCheckpoints(Checkpoints):
 
     def _credentials(self, method: str) -> Message:
         claim = self._claim
-        fields: Message = {"fence": str(claim.fence)} if method in (SAVE, ENQUEUE, LIST) else {}
-        if method in (SAVE, ENQUEUE):
+        fields: Message = {"fence": str(claim.fence)} if method in (SAVE, AWAIT, ENQUEUE, LIST) else {}
+        if method in (SAVE, AWAIT, ENQUEUE):
             fields["session"] = self._session.id
-        if method == SAVE and claim.cost is not None:
+        if method in (SAVE, AWAIT) and claim.cost is not None:
             fields["cost"] = str(claim.cost)
         return fields
 
-    def _send(self, method: str, message: Message) -> Message:
+    def _send(self, method: str, message: Message, scope: Scope | None = None) -> Message:
         session, claim = self._session, self._claim
         give_up = math.inf
         while True:
             try:
                 with explaining_old_nodes():
-                    return self._call(method, message)
+                    return self._call(method, message, scope or session.scope)
             except FairlaneError as error:
                 if error.reason == "LOST_CLAIM" or session.ends_with(error) or session.scope.ended:
                     session.claims.stop(claim, ClaimLost, State.LOST)
@@ -106,14 +127,14 @@ class ClaimCheckpoints(Checkpoints):
                     session.claims.stop(claim, Cancelled)
                     raise Cancelled from None
                 give_up = min(give_up, clock() + QUOTA_PATIENCE)
-                if method != SAVE or error.reason not in QUOTA_REASONS or claim.why or clock() >= give_up:
+                if method not in (SAVE, AWAIT) or error.reason not in QUOTA_REASONS or claim.why or clock() >= give_up:
                     raise
             if claim.outage_stop:  # wait_stopped would return immediately
                 session.scope_sleep(QUOTA_PAUSE)
             else:
                 session.claims.wait_stopped(claim, QUOTA_PAUSE)
 
-    def _call(self, method: str, message: Message) -> Message:
+    def _call(self, method: str, message: Message, scope: Scope) -> Message:
         session, claim = self._session, self._claim
         sent = 0.0
 
@@ -124,8 +145,9 @@ class ClaimCheckpoints(Checkpoints):
             sent = clock()
             return {**message, **self._credentials(method)}
 
-        response = run(session.core.call(method, build, call=Call(harmless=True), scope=session.scope))
-        if method == SAVE:
+        call = Call(limit=ATTEMPT + int(message.get("waitMs", 0)) / 1000, harmless=True, waits=method == AWAIT)
+        response = run(session.core.call(method, build, call=call, scope=scope))
+        if method in (SAVE, AWAIT):
             self._replay |= response.get("replay", False)
             self._must_release |= response.get("release", False)
             claim.renewed |= response.get("renewed", False)
@@ -133,4 +155,6 @@ class ClaimCheckpoints(Checkpoints):
             session.claims.renew(claim, sent)
             if response.get("cancelled"):
                 session.claims.stop(claim, Cancelled)
+            if (grant := response.get("grant")) is not None:
+                self.grants.accept(grant)
         return response

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
@@ -16,6 +17,8 @@ from ._checkpoints import Record
 T = TypeVar("T")
 
 TICK = 0.0025  # seconds
+
+_ids = itertools.count(1)
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -37,6 +40,7 @@ class Operation:
     loop: asyncio.AbstractEventLoop | None = None
 
     def __init__(self, type: str = "", name: str = "") -> None:
+        self.id = next(_ids)
         self.type = type
         self.name = name
         self.caller = current_caller()

@@ -44,6 +44,7 @@ class Sequencer:
         self.active: dict[Operation, None] = {}
         self.started: set[Operation] = set()  # the active steps whose functions have been called
         self.blocked: OrderedDict[Operation, None] = OrderedDict()  # open waits; the first one polls for all
+        self.limited: dict[Operation, None] = {}  # steps that wait for a named limit; the first one gets the next grant
         self.concurrent = False  # a function has run beside another operation, or the handler has branched
         self.delivered = 0  # the highest order
         self.last = 0  # the latest order
@@ -181,6 +182,10 @@ class Sequencer:
         if delay > 0:
             self._starting[step] = None
         return delay
+
+    def next_limited(self) -> Operation | None:
+        """Return the step that has waited longest for a named limit."""
+        return next((step for step in self.limited if not step.is_stranded()), None)
 
     def start(self, step: Operation) -> None:
         """Note that a step's function is being called."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import json
+import math
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -53,6 +55,7 @@ class Step:
         self._change = ""
         self._cancel_by = 0.0  # if the recorded outcome is a cancellation
         self._draining = False
+        self._limited = False  # the step needs a grant, or has one
         self._settled = False  # the outcome only waits for its turn
 
     def run(self) -> Any:
@@ -90,12 +93,16 @@ class Step:
                 await operation.call(self._begin)  # the claim may have been lost meanwhile
             if self._draining and not operation.parent:
                 await sequencer.until(operation, self._release_delay)
-                self._resume.released = True
-                await operation.call(self._resume.checkpoints.release)
-            if operation.loop:
-                await until_done(asyncio.ensure_future(self._call_and_save()), self._may_cancel)
-            else:
-                await self._call_and_save()
+                await self._release()
+            try:
+                if self._limited and not self._resume.checkpoints.enter_step(operation.id, operation.parent.id if operation.parent else 0):
+                    await self._await_grant()
+                if operation.loop:
+                    await until_done(asyncio.ensure_future(self._call_and_save()), self._may_cancel)
+                else:
+                    await self._call_and_save()
+            finally:
+                self._leave_limit()
         self._settled = True
         await sequencer.until(operation, sequencer.turn_delay)
 
@@ -105,7 +112,7 @@ class Step:
         resume.prepare(operation)
         record = operation.record
         if not record:
-            self._draining = resume.checkpoints.begin_step()
+            self._draining, self._limited = resume.checkpoints.begin_step()
             return
         self._data, self._output = resume.read(record)
         if record.type != ERROR:
@@ -122,7 +129,12 @@ class Step:
     def _release_delay(self, operation: Operation) -> float:
         self._resume.check()
         running = self._sequencer.started - self._sequencer.waiting_steps()
+        running -= {step for limited in self._sequencer.limited for step in limited.ancestors()}
         return POLL if not operation.blocks_loop and any(not step.is_stranded() for step in running) else 0
+
+    async def _release(self) -> None:
+        self._resume.released = True
+        await self._operation.call(self._resume.checkpoints.release)
 
     def _deliver(self) -> Any:
         resume, operation = self._resume, self._operation
@@ -145,6 +157,46 @@ class Step:
         if record := self._operation.record:
             self._resume.show(self._resume.transcript.replay(record, self._output, self._operation.ancestors()))
 
+    # ---- named limits
+
+    async def _await_grant(self) -> None:
+        """Wait until the job's limits admit the step. Only the first waiting step occupies a thread."""
+        resume, operation, sequencer = self._resume, self._operation, self._sequencer
+        with sequencer.lock:
+            sequencer.limited[operation] = None
+        try:
+            while True:
+                await sequencer.until(operation, self._grant_delay)
+                verdict = await operation.call(resume.checkpoints.await_grant, operation.id)
+                if verdict == "start":
+                    return
+                if verdict == "release":
+                    with sequencer.lock:
+                        delay = self._release_delay(operation)
+                    await (operation.sleep(delay) if delay else self._release())
+        except FairlaneError as error:
+            resume.fail(error)  # it is not the step's error, so a replay could not follow a handler that catches it
+            raise
+        finally:
+            with sequencer.lock:
+                del sequencer.limited[operation]
+                if following := sequencer.next_limited():
+                    following.wake()
+
+    def _grant_delay(self, operation: Operation) -> float:
+        self._resume.check()
+        if not self._resume.is_live():
+            self._resume.check()  # the stop may have arrived just now
+            self._resume.interrupt_steps()
+            raise asyncio.CancelledError
+        return 0 if operation.blocks_loop or self._sequencer.next_limited() is operation else math.inf
+
+    def _leave_limit(self) -> None:
+        if self._limited:
+            self._limited = False
+            with contextlib.suppress(RuntimeError):  # a handler process has lost its channel for this job
+                self._resume.checkpoints.leave_step(self._operation.id)
+
     # ---- the function
 
     async def _call_and_save(self) -> None:
@@ -166,6 +218,7 @@ class Step:
             self._error = error
         finally:
             operation.running = False
+            self._leave_limit()
         if operation.interrupted:  # the function has caught a suspension, so this outcome is not the step's
             raise resume.suspension.error() if resume.suspension else asyncio.CancelledError
         if self._error is None:

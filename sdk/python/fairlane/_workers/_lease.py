@@ -55,7 +55,8 @@ class Claim:
         self.beat = int(message.get("heartbeatMs", 0)) / 1000 or self.lease / 3
         self.max_run = int(message.get("maxRunMs", 0)) / 1000  # 0: no limit
         self.granted = granted  # from when the lease counts
-        self._began = granted
+        self.deadline = granted + self.max_run  # it moves while a step waits for a named limit
+        self.release_after = math.inf  # seconds, as in the task
         self.state = State.HELD
         self.started = False
         self.completed = False  # the handler's result exists, so the outage stop can no longer affect it
@@ -91,7 +92,7 @@ class Claim:
 
     def is_overdue(self) -> bool:
         """Report whether ``max_run`` has passed, which tells a timeout from other losses. The margin allows for the cluster's clock."""
-        return bool(self.max_run) and self.why is not Cancelled and clock() - self._began >= self.max_run * 0.999 - 0.05
+        return bool(self.max_run) and self.why is not Cancelled and clock() >= self.deadline - self.max_run * 0.001 - 0.05
 
     def left(self) -> float:
         """Seconds until the handler must stop: three quarters of the lease, less what has passed."""

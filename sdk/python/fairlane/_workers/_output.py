@@ -143,6 +143,8 @@ class Output:
     def set_cost(self, cost: int) -> None:
         """Keep the actual cost for the outcome."""
         self.claim.cost = cost
+        if self._checkpoints:
+            self._checkpoints.grants.note_cost()
 
     def prerequisites(self, after: int) -> dict[str, Any]:
         """Read a page of the job's prerequisites. The request is retried until the handler is told to stop."""

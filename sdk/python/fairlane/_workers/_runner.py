@@ -96,6 +96,8 @@ class Runner:
             return b"", Snooze(min(claim.job.attempt, 30))
         if instead := self.attempts.begin(claim):
             return b"", instead
+        if task.release_after:
+            claim.release_after = task.release_after.total_seconds()
         error = None
         try:
             message = self._payloads.decode_job(claim.message)
