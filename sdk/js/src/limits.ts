@@ -37,6 +37,8 @@ export interface LimitSettings extends LimitNumbers {
   maxKeys?: number;
   /** The queues whose jobs can name the limit; an empty array means every queue. */
   queues?: string | readonly string[];
+  /** Whether the rates and pauses also apply to the steps of running jobs. Defaults to false. */
+  steps?: boolean;
 }
 
 /** Selects one user of a limit per user or key, or one key of that user. The default user is "". */
@@ -81,7 +83,7 @@ export interface LimitInfo {
 }
 
 const numberNames = ["maxRunning", "rate", "burst", "costRate", "costBurst"],
-  otherNames = ["per", "maxPauseMs", "maxCost", "maxKeys", "queues"],
+  otherNames = ["per", "maxPauseMs", "maxCost", "maxKeys", "queues", "steps"],
   selecting = ["user", "key", "signal"];
 
 /** Defines, inspects and pauses concurrency and rate limits. Changes require the operator role. */
@@ -158,6 +160,7 @@ function encode(settings: LimitSettings): Json {
         throw invalid(name, JSON.stringify(value), "expected cluster, user or key");
       into[name] = "LIMIT_PER_" + value.toUpperCase();
     } else if (name === "queues") into[name] = { names: entries(value, name) };
+    else if (name === "steps") into[name] = flag(value, name);
     else into[name] = /rate$/i.test(name) ? encodeRate(value, name) : integer(value, name);
   }
   return out;
@@ -178,6 +181,7 @@ function decode(message: unknown): LimitSettings {
   for (const [name, value] of Object.entries({ ...(numbers as Json), ...others })) {
     if (name === "per") out[name] = (value as string).replace("LIMIT_PER_", "").toLowerCase();
     else if (name === "queues") out[name] = (value as Json)["names"] ?? [];
+    else if (name === "steps") out[name] = value;
     else if (/rate$/i.test(name)) {
       const rate = counts(value as Json, "amount", "periodMs");
       out[name] = rate.amount ? rate : null;

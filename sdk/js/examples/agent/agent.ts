@@ -4,7 +4,7 @@
 //   npx tsx agent.ts [WORKER_NAME]
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { Client, task } from "@fairlane/client";
-import { Worker, type ResumableRun } from "@fairlane/client/worker";
+import { RateLimited, Worker, type DurableRun } from "@fairlane/client/worker";
 import {
   APICallError,
   generateText,
@@ -23,26 +23,36 @@ const provider = createOpenAICompatible({
   name: "openai",
   baseURL: process.env["OPENAI_BASE_URL"] ?? "https://api.openai.com/v1",
   apiKey: process.env["OPENAI_API_KEY"],
+  includeUsage: true,
 });
 const primary = provider("gpt-5");
 const fallback = provider("gpt-5-mini");
 
 /** Runs a model call as a step, and as a second step if the first model is down. */
 async function ask<T>(
-  run: ResumableRun,
+  run: DurableRun,
   name: string,
   call: (model: typeof primary) => Promise<T>,
 ): Promise<T> {
+  const step = async (prefix: string, model: typeof primary) => {
+    try {
+      return (await run.step(`${prefix}:${name}`, () => call(model))) as T;
+    } catch (error) {
+      if (!APICallError.isInstance(error) || error.statusCode !== 429) throw error;
+      const seconds = Number(error.responseHeaders?.["retry-after"]) || 1;
+      throw Object.assign(new RateLimited("llm", seconds * 1000), { cause: error });
+    }
+  };
   try {
-    return (await run.step(`model:${name}`, () => call(primary))) as T;
+    return await step("model", primary);
   } catch (error) {
     if (!APICallError.isInstance(error) || (error.statusCode ?? 0) < 500) throw error;
-    return (await run.step(`fallback:${name}`, () => call(fallback))) as T;
+    return await step("fallback", fallback);
   }
 }
 
 /** Returns a model each of whose calls is a step. */
-function durable(run: ResumableRun): LanguageModel {
+function durable(run: DurableRun): LanguageModel {
   return wrapLanguageModel({
     model: primary,
     middleware: {
@@ -50,6 +60,7 @@ function durable(run: ResumableRun): LanguageModel {
       wrapGenerate: ({ params }) =>
         ask(run, String(params.prompt.length), async (model) => {
           const { content, finishReason, usage, warnings } = await model.doGenerate(params);
+          run.addCost((usage.inputTokens.total ?? 0) + (usage.outputTokens.total ?? 0));
           for (const part of content) if (part.type === "text") await run.write(part.text);
           return { content, finishReason, usage, warnings };
         }),
@@ -57,7 +68,7 @@ function durable(run: ResumableRun): LanguageModel {
   });
 }
 
-function tools(run: ResumableRun): ToolSet {
+function tools(run: DurableRun): ToolSet {
   return {
     look_up: tool({
       description: "Look up an order.",
@@ -95,6 +106,7 @@ worker.handle(task<string, string>("support"), async (request, run) => {
     const answer = streamText({ ...options, model });
     for await (const part of answer.fullStream) {
       if (part.type === "error") throw part.error;
+      if (part.type === "finish") run.addCost(part.totalUsage.totalTokens ?? 0);
       if (part.type === "text-delta") await run.write(part.text);
     }
     run.signal.throwIfAborted(); // an aborted stream ends without an error

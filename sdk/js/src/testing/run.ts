@@ -105,7 +105,7 @@ export class FakeRun {
     return Buffer.from(this.bytes).toString();
   }
 
-  /** The last value that the handler passed to `setCost`. */
+  /** The total that the handler reported with `setCost` and `addCost`. */
   get actualCost(): number | undefined {
     return this.running.cost;
   }

@@ -1,5 +1,6 @@
 import { setImmediate } from "node:timers"; // not the global one, which Jest's fake timers stop
 import type { Client } from "../client.js";
+import { attemptMs } from "../link.js";
 import { Live } from "../live.js";
 import { strayMessage, type Log, type Warn } from "../log.js";
 import type { Middleware } from "../middleware.js";
@@ -93,9 +94,16 @@ export class Attempts {
       middleware,
       // With `failed`, a client that has not reached a node yet keeps trying too.
       call: (method, request, signal) =>
-        link.call(method, () => request, { signal, harmless: true, failed: () => {} }),
+        link.call(method, () => request, {
+          signal,
+          harmless: true,
+          failed: () => {},
+          apart: "waitMs" in request,
+          limitMs: attemptMs + Number(request["waitMs"] ?? 0),
+        }),
       stop: (status) => this.o.send({ t: "status", fence, status }),
-      isDraining: () => this.o.drain.aborted,
+      drain: this.o.drain,
+      setRemaining: (ms) => this.o.send({ t: "remaining", fence, ms }),
     };
   }
 
@@ -127,7 +135,10 @@ export class Attempts {
     // The next attempt needs the steps that this one has completed, however long the cluster is unreachable.
     if (running.state && !("result" in outcome)) await running.state.flush();
     if (running.cost !== undefined) outcome.cost = running.cost;
-    if (running.state) outcome.sequence = running.state.saves.sequence;
+    if (running.state) {
+      outcome.sequence = running.state.saves.sequence;
+      outcome.steps = running.state.saves.grants.report();
+    }
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });

@@ -17,6 +17,7 @@ export type Handler = (args: unknown, run: DurableRun) => unknown;
 
 /** Handling is a handler, with its task if it was registered with one. */
 export type Handling = {
+  releaseAfterMs?: number;
   task?: { readonly kind: string; readonly args?: Schema<unknown>; readonly result?: "bytes" };
 } & (
   | { handler: Handler }
@@ -48,6 +49,7 @@ export async function execute(
   const { run } = running,
     { task } = handling;
   running.warnings = warn;
+  running.releaseAfterMs = handling.releaseAfterMs;
   let result: Uint8Array = empty;
   let isComplete = false;
   const attempt = async (): Promise<void> => {

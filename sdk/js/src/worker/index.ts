@@ -27,6 +27,26 @@ export type { Child, ChildOptions, DurableRun, ResumableRun, Saved } from "./res
 export type { Run } from "./run.js";
 export { Discard, GiveBack, RateLimited, RetryAfter, Snooze } from "./steer.js";
 
+export interface HandlerOptions {
+  /**
+   * Releases a job whose step has waited this long for a named limit. That frees its slot and its coordinator, and
+   * code outside steps runs again. By default, the job keeps its slot. See docs/features/step-limits.md.
+   */
+  releaseAfterMs?: number;
+}
+
+function checked({ releaseAfterMs, ...others }: HandlerOptions = {}): HandlerOptions {
+  for (const name of Object.keys(others))
+    throw invalid("option " + name, "unknown", "expected releaseAfterMs");
+  if (releaseAfterMs !== undefined && !(typeof releaseAfterMs === "number" && releaseAfterMs > 0))
+    throw invalid(
+      "releaseAfterMs",
+      String(releaseAfterMs),
+      "expected a positive number; omit it to keep the slot",
+    );
+  return { releaseAfterMs };
+}
+
 export interface WorkerOptions {
   /**
    * The queues to serve and the concurrency, such as "fast_lane:1 manual>*:4". See
@@ -170,9 +190,17 @@ export class Worker {
    * Registers the handler for a task. Its return value is the job's result. The worker receives
    * only the kinds that it has handlers for.
    */
-  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: DurableRun) => R | Promise<R>): this {
+  handle<A, R>(
+    task: Task<A, R> | string,
+    f: (args: A, run: DurableRun) => R | Promise<R>,
+    o?: HandlerOptions,
+  ): this {
     if (typeof f !== "function") throw invalid("the handler", String(f), "expected a function");
-    return this.add({ task: typeof task === "string" ? { kind: task } : task, handler: f as Handler });
+    return this.add({
+      task: typeof task === "string" ? { kind: task } : task,
+      handler: f as Handler,
+      ...checked(o),
+    });
   }
 
   /**
@@ -180,22 +208,26 @@ export class Worker {
    * `file` is a URL or a path, and its default export must map each kind to a handler. If a handler
    * does not return within `stopMs` after its signal aborts, its thread is terminated.
    */
-  handleIn(file: URL | string, tasks: readonly (Pick<Task<unknown, unknown>, "kind"> | string)[]): this {
+  handleIn(
+    file: URL | string,
+    tasks: readonly (Pick<Task<unknown, unknown>, "kind"> | string)[],
+    o?: HandlerOptions,
+  ): this {
     const url =
       typeof file === "string" && !file.startsWith("file:") ? pathToFileURL(file).href : String(file);
     const rooms = this.rooms.get(url) ?? new Rooms(url, this.stopMs, this.log);
     for (const given of tasks) {
       const task = typeof given === "string" ? { kind: given } : given;
-      this.add({ task, inThread: (running, args) => rooms.run(running, task, args) });
+      this.add({ task, inThread: (running, args) => rooms.run(running, task, args), ...checked(o) });
       this.rooms.set(url, rooms);
     }
     return this;
   }
 
   /** Registers a fallback handler for all other kinds. `run.kind` is the actual kind. */
-  handleRest(f: (args: unknown, run: DurableRun) => unknown): this {
+  handleRest(f: (args: unknown, run: DurableRun) => unknown, o?: HandlerOptions): this {
     if (this.began || this.rest) throw new Error("handleRest can be called only once, before run");
-    this.rest = { handler: f };
+    this.rest = { handler: f, ...checked(o) };
     return this;
   }
 

@@ -4,6 +4,7 @@ import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
 import type { Suspend } from "./resume/errors.js";
+import type { StepCounts } from "./resume/grants.js";
 import type { Call, Reply } from "./resume/remote.js";
 
 // The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
@@ -42,7 +43,7 @@ export interface Config {
  * Outcome of a run. `cost` is the actual cost, `sequence` is the number of the attempt's last save, `cause` is
  * the child that failed the job, and `limit` is paused for the snooze.
  */
-export type Outcome = { cost?: number; sequence?: number } & (
+export type Outcome = { cost?: number; sequence?: number; steps?: StepCounts } & (
   | { result: Uint8Array }
   | { error: string; discard?: boolean; retryAfterMs?: number; cause?: string }
   | { suspend: Suspend }
@@ -82,6 +83,8 @@ export type ToThread =
   | { t: "write"; fence: string; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fence: string; fraction: number; message: string }
   | { t: "status"; fence: string; status: Status }
+  /** remaining: this much is left of maxRunMs. */
+  | { t: "remaining"; fence: string; ms: number }
   | { t: "drain" };
 
 export type ToMain =
@@ -144,7 +147,7 @@ export type FromJob =
   | { t: "observed" }
   | { t: "write"; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fraction: number; message: string }
-  | { t: "cost"; cost: number }
+  | { t: "cost"; cost: number; method: "setCost" | "addCost" }
   | { t: "warn"; cause: string; message: string }
   /** result asks for the next prerequisite of one pass. The main thread has the client, the codec and the store. */
   | { t: "result"; pass: number; query: ResultsQuery }

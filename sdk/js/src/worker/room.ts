@@ -53,7 +53,7 @@ class Attempt {
         this.hold();
       },
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
-      cost: (cost) => this.send({ t: "cost", cost }),
+      cost: (cost, method) => this.send({ t: "cost", cost, method }),
       results: (query) => this.results(query),
       operations: () => {
         this.remote = new Remote((call) => {

@@ -207,7 +207,7 @@ class Room {
           else if (m.t === "quiet") settle();
           else if (m.t === "stuck") this.why = unpack(m.error);
           else if (m.t === "progress") run.progress(m.fraction, m.message);
-          else if (m.t === "cost") run.setCost(m.cost);
+          else if (m.t === "cost") run[m.method](m.cost);
           else if (m.t === "warn") running.warnings?.(m.cause, m.message, { job: run.id });
           else if (m.t === "result") void nextResult(m);
           else if (m.t === "resume") {

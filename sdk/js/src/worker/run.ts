@@ -92,6 +92,7 @@ export interface Run {
    * Reports what this attempt actually cost, such as the tokens that it used: a whole number from 0 to 10^12.
    * The job's limits are charged or refunded the difference from the estimate. The last value is sent with
    * any outcome, and is kept with the job. If the claim is lost, the job keeps the value of its last checkpoint.
+   * The value is the attempt's total, so use `addCost` in steps.
    */
   setCost(cost: number): void;
   /**
@@ -141,7 +142,7 @@ export interface RunPort {
   write(data: Uint8Array, intervalMs: number | undefined): void;
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
-  cost?(cost: number): void;
+  cost?(cost: number, method: "setCost" | "addCost"): void;
   /** busy reports that a branch continued after its suspended handler had ended. */
   busy?(busyMs: number): void;
   /** watch is given the signal when it is created. */
@@ -180,8 +181,9 @@ export class Running implements Attempt {
   onOutage: (() => void) | undefined;
   /** state is set on the main thread once the handler has used a checkpoint. */
   state: ResumeState | undefined;
-  /** cost is the last value of setCost. */
+  /** cost is the total of setCost and addCost. */
   cost: number | undefined;
+  releaseAfterMs: number | undefined;
   /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
   warnings: Warn | undefined;
   isDecided = false;
@@ -252,17 +254,8 @@ export class Running implements Attempt {
       waitFor: ((all: Child[], o?: object) => this.resume().waitFor(all, o)) as ResumeMethods["waitFor"],
       waitForSignal: ((name, o) => this.resume().waitForSignal(name, o)) as ResumeMethods["waitForSignal"],
       sleep: (name, ms) => this.resume().sleep(name, ms),
-      setCost: (actual) => {
-        if (!Number.isInteger(actual) || actual < 0 || actual > 1e12)
-          throw invalid(
-            "the cost",
-            typeof actual === "number" ? String(actual) : `of type ${tagOf(actual)}`,
-            "setCost expects a whole number from 0 to 10^12",
-          );
-        if (this.over) return;
-        this.cost = actual;
-        port.cost?.(actual);
-      },
+      setCost: (actual) => this.reportCost(actual, "setCost"),
+      addCost: (actual) => this.reportCost(actual, "addCost"),
       willRetry: (error) => {
         if (this.state?.wait || error instanceof Suspended) return true;
         const outcome = outcomeOf(error);
@@ -338,6 +331,19 @@ export class Running implements Attempt {
     await this.methods?.replay.close(failure);
     if (this.state?.close()) this.state.whyClosed();
     if (!failure) this.state?.children.checkAwaited();
+  }
+
+  private reportCost(cost: number, method: "setCost" | "addCost"): void {
+    if (!Number.isInteger(cost) || cost < 0 || cost > 1e12)
+      throw invalid(
+        "the cost",
+        typeof cost === "number" ? String(cost) : `of type ${tagOf(cost)}`,
+        `${method} expects a whole number from 0 to 10^12`,
+      );
+    if (this.over) return;
+    this.cost = method === "addCost" ? Math.min((this.cost ?? 0) + cost, 1e12) : cost;
+    this.state?.saves.grants.noteCost();
+    this.port.cost?.(cost, method);
   }
 
   private clamped(fraction: number): number {

@@ -21,6 +21,9 @@ import type { Registered } from "./register.js";
 import { report, type Failure } from "./report.js";
 import { jobOf } from "./work.js";
 
+/** transitMs is how old the remaining time of a grant is assumed to be. */
+const transitMs = 250;
+
 interface ClaimAnswer {
   claim?: { fence: string; job: ClaimedJob; leaseMs?: string; heartbeatMs?: string; maxRunMs?: string };
   reason?: string;
@@ -183,6 +186,11 @@ export class WorkerSession {
     const claim = this.claims.held.get(fence);
     if (claim && status === "DRAINING") this.claims.stop(claim, status);
     else this.claims.status(fence, "CLAIM_STATUS_" + status, -Infinity);
+  }
+
+  setRemaining(fence: string, ms: number): void {
+    const limit = this.claims.held.get(fence)?.limit;
+    if (limit) limit.ends = performance.now() + ms - transitMs;
   }
 
   private stopForOutage(claim: Claim): void {
@@ -428,10 +436,10 @@ export class WorkerSession {
   };
 
   /** saveCost keeps the cost of an attempt that is about to be released. It is best effort. */
-  private async saveCost({ fence, state }: Claim, { cost, sequence = 0 }: Outcome): Promise<void> {
+  private async saveCost({ fence, state }: Claim, { cost, sequence = 0, steps }: Outcome): Promise<void> {
     if (cost === undefined || state !== "held") return;
     const limit = span([this.ending.signal], settleMs, () => new Error("the request timed out")),
-      request = { session: this.book.session, fence, sequence: sequence + 1, cost };
+      request = { session: this.book.session, fence, sequence: sequence + 1, cost, steps };
     await this.link
       .call("ResumeService/SaveCheckpoints", () => request, { signal: limit.signal, harmless: true })
       .catch(() => undefined);

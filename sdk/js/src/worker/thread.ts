@@ -27,6 +27,7 @@ port.on("message", (m: ToThread) => {
     for (const one of m.all) session?.done(one.fence, one.outcome);
   } else if (m.t === "write") session?.write(m.fence, m.data, m.intervalMs);
   else if (m.t === "status") session?.status(m.fence, m.status);
+  else if (m.t === "remaining") session?.setRemaining(m.fence, m.ms);
   else session?.progress(m.fence, m.fraction, m.message);
 });
 

@@ -18,8 +18,10 @@ export interface Backend {
   call(method: string, request: Json, signal: AbortSignal): Promise<Json>;
   /** stop makes the worker stop the handler. */
   stop(status: Status): void;
-  /** isDraining reports whether a graceful shutdown has begun. */
-  isDraining?(): boolean;
+  /** drain aborts when a graceful shutdown begins. */
+  drain?: AbortSignal;
+  /** setRemaining tells the worker what is left of maxRunMs, which does not elapse while a step waits. */
+  setRemaining?(ms: number): void;
 }
 
 /** busyPatienceMs is how long reportBusy resends its request. */

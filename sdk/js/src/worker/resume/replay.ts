@@ -168,6 +168,7 @@ export class Replay {
     this.order.stopHolding();
     this.waits.reject(error);
     for (const reject of this.steps.postponed.splice(0)) reject(error);
+    for (const step of this.steps.limited) step.reject?.(error);
   }
 
   private checkIdle(): void {
@@ -175,7 +176,9 @@ export class Replay {
     clearTimeout(this.timer);
     if (!this.isActive) return waits.poll(false);
     if (!order.isEmpty || !steps.areBlocked) return waits.poll(true);
-    if (steps.postponed.length) return this.inBackground(() => this.state.release());
+    const [limited] = steps.limited;
+    if (steps.postponed.length || limited?.isDue) return this.inBackground(() => this.state.release());
+    if (limited) return waits.poll(true);
     if (!waits.areBlocked) return waits.poll(false);
     const briefMs = this.isFake ? 0 : graceMs,
       periodMs = (this.isConcurrent || waits.isOvertaken() ? concurrentGraceMs : briefMs) + waits.holdMs(),

@@ -12,6 +12,7 @@ import { jitter, sleep } from "../../time.js";
 import { toBase64, type Json } from "../../wire.js";
 import type { Running } from "../run.js";
 import { isQuota, type Backend, type ClaimCalls } from "./claim.js";
+import { Grants, type StepCounts, type StepGrant } from "./grants.js";
 
 /** quotaMs is how long a save is resent while a quota rejects it. */
 const quotaMs = 60_000;
@@ -59,10 +60,11 @@ export interface SaveResponse {
   renewed?: boolean;
 }
 
-/** Saves makes the SaveCheckpoints requests of one attempt. */
+/** Saves makes the SaveCheckpoints and AwaitSteps requests of one attempt. */
 export class Saves {
+  readonly grants: Grants;
   /** mustRelease is true once the cluster has no space for another step. */
-  mustRelease = false;
+  private mustRelease = false;
   /** sequence is the number of the latest request. */
   sequence = 0;
   /** replays says whether the cluster records errors, order and waits. Once known, it is fixed for the attempt. */
@@ -80,6 +82,26 @@ export class Saves {
     private readonly calls: ClaimCalls,
   ) {
     if (running.job["replayRecords"]) this.replays = true;
+    this.grants = new Grants(running, backend, this);
+  }
+
+  /** isReleasing is true if the job should be released instead of starting another step. */
+  get isReleasing(): boolean {
+    return this.mustRelease || (this.backend.drain?.aborted ?? false);
+  }
+
+  private stamp(): { sequence: number; steps: StepCounts | undefined } {
+    return { sequence: ++this.sequence, steps: this.grants.report() };
+  }
+
+  async awaitSteps(waitMs: number, signal: AbortSignal): Promise<void> {
+    const { calls } = this,
+      sent = performance.now(),
+      request = { ...calls.claim, ...this.stamp(), cost: this.running.cost, waitMs },
+      response = await calls.call("ResumeService/AwaitSteps", request, signal);
+    this.confirmedAt = Math.max(this.confirmedAt, sent);
+    if (response["cancelled"]) await calls.stop("CANCELLED");
+    this.grants.accept(response["grant"] as StepGrant | undefined);
   }
 
   /**
@@ -128,7 +150,7 @@ export class Saves {
   }
 
   async store(checkpoint: NewCheckpoint, waits?: NewWait[]): Promise<SaveResponse> {
-    const sequence = ++this.sequence, // before the codec and the store, which can reorder saves
+    const stamp = this.stamp(), // before the codec and the store, which can reorder saves
       { type, name, value } = checkpoint,
       sealed = await this.seal(`${type} ${name}`, value);
     checkValueSize(`${type} ${JSON.stringify(name)}`, sealed.length);
@@ -136,7 +158,7 @@ export class Saves {
     // The outage can be the cause of an error, which the next attempt should not replay.
     const signal = type === "error" ? this.calls.signal : this.calls.saveSignal;
     try {
-      return await this.sendPatiently({ checkpoints, waits }, sequence, signal);
+      return await this.sendPatiently({ checkpoints, waits }, stamp, signal);
     } catch (error) {
       throw error === this.running.stopped ? error : notSaved(type, name, error);
     }
@@ -145,13 +167,13 @@ export class Saves {
   /** sendPatiently resends a request while a quota rejects it. */
   async sendPatiently(
     fields: object,
-    sequence = ++this.sequence,
+    stamp = this.stamp(),
     signal = this.calls.signal,
   ): Promise<SaveResponse> {
     let until: number | undefined;
     for (let pause = 100; ; pause = Math.min(2 * pause, 5000)) {
       try {
-        return await this.send(fields, sequence, signal);
+        return await this.send(fields, stamp, signal);
       } catch (error) {
         until ??= performance.now() + quotaMs;
         if (!isQuota(error) || performance.now() >= until) throw error;
@@ -160,13 +182,13 @@ export class Saves {
     }
   }
 
-  async send(fields: object, sequence = ++this.sequence, signal = this.calls.signal): Promise<SaveResponse> {
+  async send(fields: object, stamp = this.stamp(), signal = this.calls.signal): Promise<SaveResponse> {
     const { running, calls } = this,
       sent = performance.now(),
       request = {
         ...calls.claim,
         ...fields,
-        sequence,
+        ...stamp,
         cost: running.cost,
         replay: this.replays || undefined,
       };
@@ -179,6 +201,7 @@ export class Saves {
     if (renewed) running.renew();
     if (warning) running.warn(warning, warning);
     if (response["cancelled"]) await calls.stop("CANCELLED");
+    this.grants.accept(response["grant"] as StepGrant | undefined);
     return {
       order: Number(orders?.[0] ?? 0),
       waits: waits.map(statusOf),

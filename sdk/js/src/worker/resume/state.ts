@@ -17,6 +17,9 @@ export const operationNames = [
   "records",
   "openRecord",
   "beginStep",
+  "enterStep",
+  "awaitGrant",
+  "leaveStep",
   "saveOutcome",
   "reportEchoed",
   "forget",
@@ -98,10 +101,25 @@ export class ResumeState {
   }
 
   /** beginStep is called just before a step's function. */
-  async beginStep(): Promise<{ draining: boolean }> {
+  async beginStep(): Promise<{ draining: boolean; limited: boolean }> {
     this.checkActive();
     await this.saves.confirmClaim();
-    return { draining: this.saves.mustRelease || (this.backend.isDraining?.() ?? false) };
+    return { draining: this.saves.isReleasing, limited: this.saves.grants.apply };
+  }
+
+  enterStep(key: string, parent: string): boolean {
+    return this.saves.grants.enter(key, parent);
+  }
+
+  /** awaitGrant is Grants.wait, and confirms the claim before the step starts. */
+  async awaitGrant(key: string, orDue: boolean): Promise<boolean> {
+    const isGranted = await this.saves.grants.wait(key, orDue);
+    if (isGranted) await this.saves.confirmClaim();
+    return isGranted;
+  }
+
+  leaveStep(key: string): void {
+    this.saves.grants.leave(key);
   }
 
   /** saveOutcome also polls these waits. `output` is undefined if it was too large to keep. */

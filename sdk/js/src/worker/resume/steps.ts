@@ -19,10 +19,18 @@ export interface Step {
   parent: Step | undefined;
   /** output is what the function has written, or undefined if that is too much. */
   output: string | undefined;
-  /** blocked is the number of blocked waits inside the function. */
+  /** blocked is the number of blocked waits and limited steps inside the function. */
   blocked: number;
+  /** isCounted is true if the step counts against a grant. */
+  isCounted?: boolean;
   /** interrupted is the error with which the end of the attempt reached the function. */
   interrupted?: unknown;
+}
+
+/** Limited is a step that waits for a named limit. `isDue` asks for a release instead. */
+interface Limited {
+  isDue: boolean;
+  reject?: (error: unknown) => void;
 }
 
 /** lineage returns a step and the steps that enclose it. */
@@ -50,6 +58,7 @@ export class Steps {
   readonly running = new Set<Step>();
   /** postponed rejects the steps that did not start because the worker is shutting down. */
   readonly postponed: ((error: unknown) => void)[] = [];
+  readonly limited = new Set<Limited>();
   hasReplayedError = false;
   /** reporting resolves when the cluster knows all echoed steps. */
   reporting: Promise<unknown> | undefined;
@@ -70,7 +79,7 @@ export class Steps {
     };
   }
 
-  /** areBlocked is true if every running step encloses a blocked wait. */
+  /** areBlocked is true if every running step encloses a blocked wait or a limited step. */
   get areBlocked(): boolean {
     for (const step of this.running) if (!step.blocked) return false;
     return true;
@@ -134,6 +143,7 @@ export class Steps {
       ended = { error };
     }
     this.running.delete(step);
+    this.leaveLimit(step);
     const fields = { ...place, durationMs: Math.round(performance.now() - began) };
     if ("error" in ended) {
       const { error } = ended;
@@ -174,9 +184,45 @@ export class Steps {
     });
     // Functions start in the order of their calls.
     await (this.admitting = Promise.allSettled([this.admitting, confirmed]).then(() => {}));
-    const { draining } = await confirmed;
+    const { draining, limited } = await confirmed;
     replay.checkActive();
     if (draining && !step.parent) await new Promise((_, reject) => this.postponed.push(reject));
+    if (!limited) return;
+    step.isCounted = true;
+    try {
+      if (!(await replay.order.request(() => replay.state.enterStep(step.key, step.parent?.key ?? ""))))
+        await this.awaitGrant(step);
+      replay.checkActive();
+    } catch (error) {
+      this.leaveLimit(step);
+      throw error;
+    }
+  }
+
+  /** awaitGrant is not a request of the sequencer, because that would hold back the outcomes of other steps. */
+  private async awaitGrant(step: Step): Promise<void> {
+    const { replay } = this,
+      waiter: Limited = { isDue: false };
+    replay.checkActive();
+    const interrupted = new Promise<never>((_, reject) => (waiter.reject = reject));
+    this.limited.add(waiter);
+    for (const outer of lineage(step.parent)) outer.blocked++;
+    try {
+      for (; ; waiter.isDue = true) {
+        replay.order.wake();
+        const granted = replay.essential(replay.state.awaitGrant(step.key, !waiter.isDue));
+        if (await Promise.race([interrupted, granted])) return;
+      }
+    } finally {
+      this.limited.delete(waiter);
+      for (const outer of lineage(step.parent)) outer.blocked--;
+      replay.order.touch();
+    }
+  }
+
+  private leaveLimit(step: Step): void {
+    // This fails only if the attempt is over.
+    if (step.isCounted) Promise.resolve(this.replay.state.leaveStep(step.key)).catch(() => {});
   }
 
   private async saveValue(

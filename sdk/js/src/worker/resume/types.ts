@@ -9,6 +9,8 @@ export interface DurableRun extends ResumableRun {
    * later attempt keeps the deadline, and does not sleep again. It returns immediately if `ms` is 0 or less.
    */
   sleep(name: string, ms: number): Promise<void>;
+  /** Adds to the cost of this attempt. Call it inside a step's function, so that a replay does not report it again. */
+  addCost(cost: number): void;
 }
 
 /**
