@@ -13,17 +13,30 @@ const maxCost = 1_000_000_000_000
 // SetCost reports what this attempt actually cost, such as the tokens that it used. The job's limits
 // are charged or refunded the difference from the estimate, [JobMeta.Cost]. The last value is sent
 // with the outcome, also if the attempt fails, snoozes or is cancelled, and with each [Step] and
-// [Save]. If the job is released or its claim is lost, the limits keep the estimate. The job keeps
+// [Save], and before a release. It is the attempt's total, so use [JobMeta.AddCost] in steps. The job keeps
 // each attempt's last reported cost; see docs/features/resumable-jobs.md#costs.
 //
 // It returns [ErrInvalidArgument], and keeps the previous value, unless cost is 0 to 10^12. It is
 // safe for concurrent use.
-func (m JobMeta) SetCost(cost int64) error {
+func (m JobMeta) SetCost(cost int64) error { return m.reportCost("SetCost", cost, false) }
+
+// AddCost is like [JobMeta.SetCost], but adds to what the attempt has reported. Call it inside the
+// function of a [Step], so that a replay does not report the cost again.
+func (m JobMeta) AddCost(cost int64) error { return m.reportCost("AddCost", cost, true) }
+
+func (m JobMeta) reportCost(method string, cost int64, add bool) error {
 	if cost < 0 || cost > maxCost {
-		return invalidArgument("cost", fmt.Sprintf("must be from 0 to 10^12, but SetCost got %d", cost))
+		return invalidArgument("cost", fmt.Sprintf("must be from 0 to 10^12, but %s got %d", method, cost))
 	}
-	if m.actual != nil {
-		m.actual.Store(&cost)
+	for stored := m.actual == nil; !stored; {
+		previous, total := m.actual.Load(), cost
+		if add && previous != nil {
+			total = min(*previous+cost, maxCost)
+		}
+		stored = m.actual.CompareAndSwap(previous, &total)
+	}
+	if m.resume != nil && m.resume.state.Load() != nil {
+		m.resumption().noteCost()
 	}
 	return nil
 }

@@ -104,6 +104,12 @@ func LimitMaxKeys(keys int64) LimitOption {
 	return limitOption(func(s *fairlanev1.LimitSettings) { s.MaxKeys = &keys })
 }
 
+// LimitSteps sets whether the rates and pauses also apply to each [Step] of a running job. The default is
+// false. See docs/features/step-limits.md.
+func LimitSteps(on bool) LimitOption {
+	return limitOption(func(s *fairlanev1.LimitSettings) { s.Steps = &on })
+}
+
 // LimitQueues restricts the limit to jobs of these queues. Without arguments, it allows every queue.
 func LimitQueues(queues ...string) LimitOption {
 	return limitOption(func(s *fairlanev1.LimitSettings) { s.Queues = &fairlanev1.LimitQueues{Names: slices.Clone(queues)} })

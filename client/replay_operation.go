@@ -31,6 +31,10 @@ type operation struct {
 	plain     *suspension
 	goroutine uint64 // that called a wait
 
+	// counted is true while a step runs or waits under a grant. countedInside counts such steps in its function.
+	counted       bool
+	countedInside int
+
 	// The rest is for a step whose function runs.
 	scope
 	running      bool

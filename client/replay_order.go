@@ -120,6 +120,7 @@ func (r *resumption) unlock() {
 			r.starting = r.starting[1:]
 		}
 	}
+	r.admitSteps()
 	r.watchIdle(&a)
 	r.alarm = a
 	if !a.next.IsZero() {

@@ -96,15 +96,17 @@ func (r *resumption) blockIfSuspended(ctx context.Context, op *operation, err er
 
 // watchIdle releases or suspends an attempt that is idle, and otherwise polls. r.mu is held.
 func (r *resumption) watchIdle(a *alarm) {
-	if r.parked && r.busy == 0 {
+	limited := r.grants.waiting // these steps count as blocked, but cannot suspend the job
+	release := r.parked || len(limited) > 0 && (limited[0].overdue || r.isReleasing())
+	if release && r.busy == 0 {
 		r.claim.cancel(ErrDraining)
 		r.abort(ErrDraining)
 		return
 	}
-	if len(r.blocked) == 0 {
+	if len(r.blocked) == len(limited) {
 		return
 	}
-	if r.busy == 0 {
+	if r.busy == 0 && len(limited) == 0 {
 		if !a.reached(r.active.Add(r.pace.grace)) && !r.concurrent {
 			return
 		}

@@ -103,6 +103,7 @@ type resumption struct {
 	history
 	sequencer
 	idleness
+	grants        grants
 	top           scope
 	tags          map[goroutine.Tag]*operation // nil for a goroutine outside steps
 	running       map[*operation]bool

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -52,7 +53,11 @@ func sendForClaim[Req, Res any](ctx context.Context, c *claim, method service[Re
 	l := c.lane.session
 	ctx, cancel := until(ctx, l.ctx)
 	defer cancel()
-	res, err := do(ctx, &call{client: l.client, limit: attemptLimit, harmless: true}, method, func(bool) *Req { return req })
+	k := &call{client: l.client, limit: attemptLimit, harmless: true}
+	if poll, ok := any(req).(*fairlanev1.AwaitStepsRequest); ok {
+		k.limit += time.Duration(poll.GetWaitMs()) * time.Millisecond
+	}
+	res, err := do(ctx, k, method, func(bool) *Req { return req })
 	if err == nil {
 		return res, nil
 	}

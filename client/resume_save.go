@@ -38,7 +38,7 @@ func (r *resumption) confirm() error {
 func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRequest, accept func(*fairlanev1.SaveCheckpointsResponse)) error {
 	r.mu.Lock()
 	r.sequence++
-	req.Sequence, req.Replay = r.sequence, r.replay.Load()
+	req.Sequence, req.Replay, req.Steps = r.sequence, r.replay.Load(), r.grants.report()
 	if r.cost != nil {
 		req.Cost = r.cost.Load()
 	}
@@ -53,18 +53,15 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 	}
 	r.mu.Lock()
 	defer r.unlock()
-	for r.returned[req.GetSequence()] = true; r.returned[r.settled+1]; r.settled++ {
-		delete(r.returned, r.settled+1)
-	}
+	r.noteReturned(req.GetSequence())
 	if err != nil {
 		return err
 	}
 	if len(res.GetWaits()) != len(req.GetWaits()) {
 		return fmt.Errorf("fairlane: received %d statuses for %d waits", len(res.GetWaits()), len(req.GetWaits()))
 	}
-	if r.confirmedAt == nil || sent.mono > r.confirmedAt.mono {
-		r.confirmedAt = &sent
-	}
+	r.noteConfirmed(sent)
+	r.acceptGrant(res.GetGrant())
 	r.replay.CompareAndSwap(false, res.GetReplay())
 	r.mustRelease = r.mustRelease || res.GetRelease()
 	r.slot.renewed.CompareAndSwap(false, res.GetRenewed())
@@ -75,6 +72,20 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 		accept(res)
 	}
 	return nil
+}
+
+// noteReturned lets the outcomes go that wait for a request. r.mu is held.
+func (r *resumption) noteReturned(sequence uint64) {
+	for r.returned[sequence] = true; r.returned[r.settled+1]; r.settled++ {
+		delete(r.returned, r.settled+1)
+	}
+}
+
+// noteConfirmed records that the claim was live when a request was sent. r.mu is held.
+func (r *resumption) noteConfirmed(sent instant) {
+	if r.confirmedAt == nil || sent.mono > r.confirmedAt.mono {
+		r.confirmedAt = &sent
+	}
 }
 
 // quotaPatience is how long a save is resent while a quota rejects it.

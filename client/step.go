@@ -29,6 +29,9 @@ import (
 // step runs again. The output of f and of the goroutines that it starts is replayed too. See
 // docs/features/replay.md.
 //
+// If one of the job's limits has [LimitSteps], f waits for that limit or until ctx is done. The wait does
+// not count toward [MaxRun], so it postpones the Deadline of the handler's context.
+//
 // For a job that was built by hand, Step calls f and saves nothing.
 func Step[T any](ctx context.Context, job RunningJob, name string, f func(context.Context) (T, error)) (T, error) {
 	var none, value T
@@ -103,13 +106,8 @@ func (s stepCall) outcome(ctx context.Context, run func(context.Context) error, 
 		return nil, err
 	}
 	defer r.steps.Done()
-	began, err := time.Now(), context.Cause(unobserved(ctx))
-	if err == nil {
-		r.enter(ctx, op, func(ctx context.Context) { err = run(ctx) })
-		probeError(err)
-		err = cmp.Or(err, r.claim.cutError())
-	}
-	c := &fairlanev1.NewCheckpoint{Type: CheckpointStep, Name: s.name, DurationMs: time.Since(began).Milliseconds()}
+	took, err := s.call(ctx, run)
+	c := &fairlanev1.NewCheckpoint{Type: CheckpointStep, Name: s.name, DurationMs: took.Milliseconds()}
 	r.mu.Lock()
 	r.wentOn(err)
 	err = cmp.Or(err, op.interrupted)
@@ -130,6 +128,23 @@ func (s stepCall) outcome(ctx context.Context, run func(context.Context) error, 
 		r.watchForEcho(op, s.name)
 		return nil
 	})
+}
+
+// call runs the step's function once the job's limits admit it, and returns how long it ran.
+func (s stepCall) call(ctx context.Context, run func(context.Context) error) (time.Duration, error) {
+	r := s.r
+	defer r.leaveGrants(s.op)
+	err := context.Cause(unobserved(ctx))
+	if err == nil {
+		err = r.awaitGrant(unobserved(ctx), s.op)
+	}
+	if err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	r.enter(ctx, s.op, func(ctx context.Context) { err = run(ctx) })
+	probeError(err)
+	return time.Since(began), cmp.Or(err, r.claim.cutError())
 }
 
 // replay returns the recorded outcome when its turn has come.
@@ -175,7 +190,7 @@ func (s stepCall) start(ctx context.Context) error {
 	if err == nil && r.completed[checkpointKey{CheckpointStep, s.name}] {
 		err = usedTwice("step", s.name)
 	}
-	park := err == nil && s.op.parent == nil && r.claim != nil && (r.mustRelease || r.claim.lane.session.draining.Load())
+	park := err == nil && s.op.parent == nil && r.isReleasing()
 	if err == nil && !park {
 		r.steps.Add(1)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,14 +29,46 @@ type timedContext struct {
 	earliest instant
 	deadline time.Time
 	final    bool // the job is not retried after a timeout, even with attempts left
+	// moved replaces earliest and deadline once a step has waited for a named limit.
+	moved atomic.Pointer[remainingRun]
 }
 
-func (c *timedContext) Deadline() (time.Time, bool) { return c.deadline, true }
+// remainingRun is what was left of max_run at some time.
+type remainingRun struct {
+	left   time.Duration
+	at     time.Time
+	paused bool
+}
+
+// grantTransit is how old the remaining time of a grant is assumed to be.
+const grantTransit = 250 * time.Millisecond
+
+func (c *timedContext) setRemaining(left time.Duration, paused bool) {
+	c.moved.Store(&remainingRun{left, time.Now(), paused})
+}
+
+func (c *timedContext) Deadline() (time.Time, bool) {
+	switch m := c.moved.Load(); {
+	case m == nil:
+		return c.deadline, true
+	case m.paused:
+		return time.Now().Add(m.left), true
+	default:
+		return m.at.Add(m.left), true
+	}
+}
+
+func (c *timedContext) mayHaveExpired(now instant) bool {
+	if m := c.moved.Load(); m != nil {
+		return !m.paused && time.Since(m.at) >= m.left-grantTransit
+	}
+	return now.since(c.earliest) >= c.maxRun
+}
 
 // lossOf returns the reason for a claim that the cluster reports as lost. The protocol does not say
 // whether its lease or its max_run expired.
 func (l *workerSession) lossOf(c *claim) error {
-	if c.timed != nil && l.client.clock.now().since(c.timed.earliest) >= c.timed.maxRun &&
+	if c.timed != nil && c.timed.mayHaveExpired(l.client.clock.now()) &&
 		!errors.Is(context.Cause(c.ctx), ErrCancelled) {
 		return ErrAttemptTimedOut
 	}
@@ -62,7 +95,8 @@ func (c *claim) awaitTimeout(err error) {
 	if err == nil || c.timed == nil || errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) {
 		return
 	}
-	if time.Until(c.timed.deadline) <= min(c.timed.maxRun/100, maxDeadlineSlack) {
+	deadline, _ := c.timed.Deadline()
+	if time.Until(deadline) <= min(c.timed.maxRun/100, maxDeadlineSlack) {
 		<-c.ctx.Done() // also if the lease is lost, the job is cancelled or the grace period expires
 	}
 }

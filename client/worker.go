@@ -69,6 +69,8 @@ type workerConfig struct {
 	observe     func(Event)    // nil: none
 	middleware  []layer[JobMeta]
 	logger      *slog.Logger
+
+	releaseAfter map[string]time.Duration // by kind; "" stands for the others
 }
 
 // WorkerOption configures a [Worker].
@@ -151,7 +153,7 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 		middleware:  c.handlerLayers,
 		logger:      c.logger,
 	}
-	cfg.defaultName = cfg.name
+	cfg.defaultName, cfg.releaseAfter = cfg.name, map[string]time.Duration{}
 	for _, option := range options {
 		option(&cfg)
 	}

@@ -35,6 +35,8 @@ type workerSession struct {
 	ctx    context.Context // of all calls; ends with the session, its cause says why
 	end    context.CancelCauseFunc
 
+	drainBegun chan struct{} // closed when draining is set
+
 	draining  atomic.Bool   // we are going: no new job is begun
 	paused    atomic.Bool   // an operator drains us
 	busy      atomic.Int64  // handlers that run
@@ -57,6 +59,11 @@ const keyPause = time.Second
 func (w *Worker) run(ctx context.Context) error {
 	if d := w.config.maxIdle; d != nil && *d < 0 {
 		return invalidArgument("ExitWhenIdle", fmt.Sprintf("is %v; pass 0 or more, or omit the option to keep an idle worker running", *d))
+	}
+	for _, d := range w.config.releaseAfter {
+		if d < 0 {
+			return invalidArgument("ReleaseAfter", fmt.Sprintf("is %v; pass a positive duration, or omit the option to keep the slot", d))
+		}
 	}
 	if err := w.checkDeclared(); err != nil {
 		return err
@@ -100,7 +107,7 @@ func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 	}
 	l := &workerSession{worker: w, client: w.client, logger: w.config.logger, id: res.GetSession(),
 		heartbeat: time.Duration(res.GetHeartbeatMs()) * time.Millisecond,
-		book:      newBook(res.GetSession()), claims: newClaims(w.client.clock), noneWaits: make(chan struct{}, 1), news: make(chan struct{}, 1)}
+		book:      newBook(res.GetSession()), claims: newClaims(w.client.clock), drainBegun: make(chan struct{}), noneWaits: make(chan struct{}, 1), news: make(chan struct{}, 1)}
 	l.callStream = newCallStream(l, w.config.single || w.client.streams.off.Load())
 	l.sender = newSender(l)
 	if d := w.config.maxIdle; d != nil {
@@ -252,6 +259,7 @@ const settleLimit = time.Second
 func (l *workerSession) drain(stopTaking func()) error {
 	cfg := l.worker.config
 	l.draining.Store(true)
+	close(l.drainBegun)
 	l.observe(Event{Kind: EventDraining, Session: l.id})
 	l.logger.Info("draining", "running", l.busy.Load())
 	began := l.client.clock.now()

@@ -55,7 +55,7 @@ type Recording[R any] struct {
 	Output string
 	// Progress has every report, although a worker sends at most four per second.
 	Progress []Progress
-	// Cost is the last value of SetCost, or else the job's estimate.
+	// Cost is the total of SetCost and AddCost, or else the job's estimate.
 	Cost int64
 }
 

@@ -39,6 +39,7 @@ type workFlags struct {
 	snooze          time.Duration
 	grace, killWait time.Duration
 	maxIdle         time.Duration
+	releaseAfter    time.Duration
 	formerGone      bool
 	runThrough      bool
 	stream          bool
@@ -70,7 +71,8 @@ place. A callback reads its job's outcome with "fairlane job results", which can
 key if you pass --pass-api-key.
 
 FAIRLANE_REPORT names a file to which the command can append lines. cost=1250 reports the actual
-cost of the attempt. rate_limited=llm and retry_after=30s pause that limit of the job for all
+cost of the attempt, and add_cost=1250 adds to it, which is what the command of a step should use.
+rate_limited=llm and retry_after=30s pause that limit of the job for all
 workers, and requeue the job without counting toward max_attempts, whatever the exit status is.
 See docs/command-workers.md for the format.
 
@@ -120,6 +122,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.grace, "grace", 30*time.Second, "how long running jobs may continue after the worker receives SIGTERM")
 	flags.DurationVar(&f.killWait, "kill-after", 5*time.Second, "how long to wait between sending SIGTERM and SIGKILL to a command")
 	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
+	flags.DurationVar(&f.releaseAfter, "release-after", 0, "release a job whose step has waited this long for a named limit; this frees its slot and coordinator, and repeats commands outside steps (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
 	flags.BoolVar(&f.runThrough, "run-through-outages", false, "keep commands running while the cluster is unreachable; in a network partition, a job can then run on two workers concurrently")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
@@ -214,7 +217,8 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		environment = apikey.WithoutKeys(environment)
 	}
 	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.StopWithin(f.killWait + killLimit),
-		fairlane.WorkerLogger(log), fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm)}
+		fairlane.WorkerLogger(log), fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm),
+		fairlane.ReleaseAfter(f.releaseAfter)}
 	if f.name != "" {
 		options = append(options, fairlane.WorkerName(f.name))
 	}

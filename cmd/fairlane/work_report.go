@@ -58,12 +58,23 @@ func (e *runJudge) reportedOutcome(job *fairlane.RawJob, file report.File, err e
 // runResumable runs the command with a socket for "fairlane run".
 func (e *runJudge) runResumable(ctx context.Context, command shell.Command, env []string, job *fairlane.RawJob, file report.File) ([]byte, error) {
 	var reading sync.Mutex // an earlier read must not overwrite a later one
+	var previous report.Report
 	readCost := func() {
 		reading.Lock()
 		defer reading.Unlock()
-		if reported, _ := file.Read(); reported.Cost != nil { // the final read logs invalid lines
+		reported, _ := file.Read() // the final read logs invalid lines
+		if reported.Cost == nil {
+			return
+		}
+		// Each report makes one step count as a request, so a step that has added no line must cause none.
+		reports := reported.CostLines - previous.CostLines
+		if reports <= 0 && *reported.Cost != *previous.Cost { // the command has overwritten the file
+			reports = 1
+		}
+		for range reports {
 			_ = job.SetCost(*reported.Cost)
 		}
+		previous = reported
 	}
 	server, err := resume.Listen(ctx, file.Dir, resume.Attempt{Job: job, ReadCost: readCost, NoChildren: e.noChildren, IsStopped: e.isStopped})
 	if err != nil {

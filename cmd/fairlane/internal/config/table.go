@@ -66,6 +66,7 @@ var WorkSettings = []Setting{
 	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace", Reason: "It matches the Go SDK, and lets short jobs finish without holding up a deploy."},
 	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after", Reason: "The command can clean up, but cannot hold its slot for long."},
 	{Flag: "run-through-outages", Env: "FAIRLANE_RUN_THROUGH_OUTAGES", Key: "worker.run_through_outages", Type: boolean, Reason: "A worker cannot tell an outage from a network partition, in which its jobs move to other workers."},
+	{Flag: "release-after", Env: "FAIRLANE_RELEASE_AFTER", Key: "worker.release_after", Reason: "A release frees the job's coordinator and repeats commands outside steps, which not every script allows."},
 	{Flag: "exit-when-idle", Env: "FAIRLANE_EXIT_WHEN_IDLE", Key: "worker.exit_when_idle", Reason: "A worker should exit only if something starts another one when jobs arrive."},
 	{Flag: "stream", Env: "FAIRLANE_STREAM", Key: "worker.stream", Type: boolean, Reason: "Streamed output is replicated through the log, which adds writes."},
 	{Flag: "output-interval", Env: "FAIRLANE_OUTPUT_INTERVAL", Key: "worker.output_interval", Reason: "It matches the SDKs, and text appears promptly without a write to the log for every token."},

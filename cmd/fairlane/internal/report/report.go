@@ -21,13 +21,15 @@ import (
 type Report struct {
 	// Cost is the actual cost, or nil if the estimate stands.
 	Cost *int64
+	// CostLines is the number of valid lines that have set Cost or added to it.
+	CostLines int
 	// Limit is the limit to pause for RetryAfter. It is empty if the command was not rate limited.
 	Limit      string
 	RetryAfter time.Duration
 }
 
-// Parse reads a report. The last valid line with a name counts. The error describes the first
-// invalid line, and the returned report still has the valid ones: a wrong cost must not hide a rate limit.
+// Parse reads a report. The last valid line with a name counts, except for add_cost. The error describes the
+// first invalid line, and the returned report still has the valid ones: a wrong cost must not hide a rate limit.
 func Parse(raw []byte, now time.Time) (r Report, first error) {
 	text, err := textfile.Decode(raw)
 	if err != nil {
@@ -61,12 +63,16 @@ func (r *Report) set(line string, now time.Time) error {
 	name, value, found := strings.Cut(line, "=")
 	name, value = strings.TrimSpace(name), textfile.Plain(value)
 	switch {
-	case found && name == "cost":
+	case found && (name == "cost" || name == "add_cost"):
 		cost, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || cost < 0 || cost > fsm.MaxAmount {
 			return fmt.Errorf("expected a whole number from 0 to %d, without separators", int64(fsm.MaxAmount))
 		}
+		if name == "add_cost" && r.Cost != nil {
+			cost = min(cost+*r.Cost, fsm.MaxAmount)
+		}
 		r.Cost = &cost
+		r.CostLines++
 	case found && name == "rate_limited":
 		if !limitEntry.MatchString(value) {
 			return errors.New("expected the name of one of the job's limits; put the delay on a line retry_after=DURATION")
@@ -79,7 +85,7 @@ func (r *Report) set(line string, now time.Time) error {
 		}
 		r.RetryAfter = delay
 	default:
-		return errors.New("expected cost=NUMBER, rate_limited=LIMIT or retry_after=DURATION, each on its own line")
+		return errors.New("expected cost=NUMBER, add_cost=NUMBER, rate_limited=LIMIT or retry_after=DURATION, each on its own line")
 	}
 	return nil
 }

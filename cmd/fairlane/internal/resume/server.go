@@ -163,7 +163,7 @@ func (s *Server) serve(conn net.Conn) {
 	var err error
 	if req.Op == Step {
 		defer s.countStep()()
-		res.Values, err = s.step(context.WithoutCancel(ctx), req, encoder, reports)
+		res.Values, err = s.step(ctx, req, encoder, reports)
 	} else {
 		if req.Op.waits() {
 			defer context.AfterFunc(s.waiting, hangUp)()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
+	"github.com/fairlane-scheduler/fairlane/internal/scripted"
 )
 
 // exitKilled is the status of a step whose "fairlane run" disappeared.
@@ -20,8 +21,17 @@ type runningStep struct {
 	interrupted bool
 }
 
-// step replays a step, or has the caller run its command.
+// step replays a step, or has the caller run its command. ctx only ends a wait for a named limit.
 func (s *Server) step(ctx context.Context, req Request, encoder *json.Encoder, reports <-chan Request) ([][]byte, error) {
+	caller, leave := context.WithCancelCause(context.Background())
+	defer leave(nil)
+	defer context.AfterFunc(s.waiting, func() { leave(fairlane.ErrSuspended) })()
+	defer context.AfterFunc(ctx, func() {
+		if s.waiting.Err() == nil {
+			leave(&StepError{Status: exitKilled})
+		}
+	})()
+	ctx = scripted.WithCaller(context.WithoutCancel(ctx), caller)
 	stdout := s.stdout.Load()
 	stdout.Sync() // the script's earlier output comes before the step's
 	value, err := fairlane.Step(ctx, s.attempt.Job, string(req.Name), func(ctx context.Context) (fairlane.Raw, error) {
