@@ -43,7 +43,9 @@ def pay(refund: Refund, key: str) -> str:
 
 def ask(run: Run, messages: list[ChatCompletionMessageParam]) -> ParsedChatCompletionMessage[None]:
     def stream(model: str) -> ParsedChatCompletionMessage[None]:
-        with provider.chat.completions.stream(model=model, messages=messages, tools=TOOLS, stream_options={"include_usage": True}) as events:
+        with provider.chat.completions.stream(
+            model=model, messages=messages, tools=TOOLS, stream_options={"include_usage": True}
+        ) as events:
             for event in events:
                 if event.type == "content.delta":
                     run.write(event.delta)

@@ -174,7 +174,7 @@ class Checkpoints(ABC):
         self._confirm()
         return False, False
 
-    def enter_step(self, step: int, parent: int) -> bool:
+    def enter_step(self, step: int, parent: int, replays: bool) -> bool:
         """Count a step that needs a grant, and report whether it may start. This sends no request."""
         raise NotImplementedError
 

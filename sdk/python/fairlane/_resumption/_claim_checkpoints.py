@@ -54,8 +54,8 @@ class ClaimCheckpoints(Checkpoints):
         self._confirm()
         return self._must_release or self._session.draining, self.grants.revision >= 0
 
-    def enter_step(self, step: int, parent: int) -> bool:
-        return self.grants.enter(step, parent, functools.partial(self._send, AWAIT))
+    def enter_step(self, step: int, parent: int, replays: bool) -> bool:
+        return self.grants.enter(step, parent, replays, functools.partial(self._send, AWAIT))
 
     def await_grant(self, step: int) -> Literal["start", "wait", "release"]:
         if self._must_release or self._session.draining:

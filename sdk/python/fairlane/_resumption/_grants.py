@@ -60,14 +60,14 @@ class Grants:
         with self._changed:
             self._reports = min(self._reports + 1, max(len(self._running), 1))
 
-    def enter(self, step: int, parent: int, send: Callable[[Message, Scope], object]) -> bool:
+    def enter(self, step: int, parent: int, replays: bool, send: Callable[[Message, Scope], object]) -> bool:
         """Add a step, and report whether it may start. Otherwise it waits until ``take`` succeeds. ``send`` calls AwaitSteps."""
         with self._changed:
             inherits = parent in self._running
             self._running.discard(parent)
             self._parents[step] = parent
             self._children[parent] += 1
-            if self._is_open() and (inherits or not self._waiting):
+            if replays or (self._is_open() and (inherits or not self._waiting)):
                 self._running.add(step)
                 return True
             self._waiting[step] = clock()
@@ -148,7 +148,7 @@ class Grants:
                     continue
                 patience = math.inf if self.has_waited_too_long() else max(self._release_at() - clock(), 0)
                 wait = min(MAX_WAIT, claim.lease / 3, patience) if self._waiting else 0
-                request = {**self.stamp(), "waitMs": str(math.ceil(wait * 1000))}
+                request: Message = {**self.stamp(), "waitMs": str(math.ceil(wait * 1000))}
                 scope = self._poll = Scope(BlockingIO(), patient=True)
             try:
                 send(request, scope)

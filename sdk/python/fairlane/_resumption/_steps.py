@@ -95,7 +95,7 @@ class Step:
                 await sequencer.until(operation, self._release_delay)
                 await self._release()
             try:
-                if self._limited and not self._resume.checkpoints.enter_step(operation.id, operation.parent.id if operation.parent else 0):
+                if self._limited and not self._enter_limit():
                     await self._await_grant()
                 if operation.loop:
                     await until_done(asyncio.ensure_future(self._call_and_save()), self._may_cancel)
@@ -158,6 +158,11 @@ class Step:
             self._resume.show(self._resume.transcript.replay(record, self._output, self._operation.ancestors()))
 
     # ---- named limits
+
+    def _enter_limit(self) -> bool:
+        operation = self._operation
+        replays = self._sequencer.history.encloses_records(operation.key)  # a wait would change the order of those records
+        return self._resume.checkpoints.enter_step(operation.id, operation.parent.id if operation.parent else 0, replays)
 
     async def _await_grant(self) -> None:
         """Wait until the job's limits admit the step. Only the first waiting step occupies a thread."""

@@ -32,6 +32,8 @@ interface Waiter {
  * docs/replay-protocol.md. It lives on the main thread, so it knows steps by their keys.
  */
 export class Grants {
+  /** replaying has the steps that enclose records. They never wait, because that would change the order of those. */
+  readonly replaying = new Set<string | undefined>();
   private revision = -1;
   private granted = 0;
   private paid = 0;
@@ -98,7 +100,7 @@ export class Grants {
       inherits = this.leaves.delete(parent);
     if (outer) outer.children++;
     this.steps.set(key, { parent, children: 0 });
-    if (this.isOpen && (inherits || !this.waiting.size)) {
+    if (this.replaying.has(key) || (this.isOpen && (inherits || !this.waiting.size))) {
       this.leaves.add(key);
       return true;
     }

@@ -116,8 +116,9 @@ export class Saves {
       ));
   }
 
-  /** count adds a listed checkpoint to the job's size. */
+  /** count adds a listed checkpoint to the job's size, and notes the step around it. */
   count(one: Stored): void {
+    this.grants.replaying.add(one.parent);
     this.resize(`${typeOf(one)} ${one.name}`, (one.sizeBytes ?? 0) + (one.output?.length ?? 0));
   }
 
