@@ -354,7 +354,7 @@ func sameButClaims(m, n *fsm.Machine) error {
 			want = logv1.State_STATE_PENDING
 		}
 		// A retry that only waited for the claim of its former run joins the queue, because that claim has ended.
-		if want == logv1.State_STATE_SCHEDULED && old.GetLineage().GetPriorFence() != 0 && j.GetPlace() > place {
+		if want == logv1.State_STATE_SCHEDULED && old.GetLineage().GetPriorFence() != 0 && max(j.GetPlace(), j.GetArrival()) > max(place, old.GetArrival()) {
 			want, place = logv1.State_STATE_PENDING, j.GetPlace()
 		}
 		// A superseded job is cancelled instead of starting an attempt.

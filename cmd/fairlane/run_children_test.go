@@ -24,3 +24,17 @@ func TestRunChildrenWithALeastPrivilegeKey(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyNamesTheQuotaThatAParentWaitsFor(t *testing.T) {
+	s := newScripts(t)
+	s.keys["ops"] = strings.TrimSpace(must(t, "key", "create", "ops", "--role", "operator", "--data", filepath.Join(s.dir, "data")))
+	s.as("ops", exitOK, "queue", "set", "unserved", "--max-jobs", "1")
+	const parent = "fairlane run enqueue a script --queue unserved; fairlane run wait a"
+	first, second, last := s.enqueue(parent), s.enqueue(parent), s.enqueue("true")
+	s.work("parent", "--pass-api-key")
+	s.fl(exitOK, "job", "wait", last) // the worker has one slot, so both parents have run
+	s.want(s.fl(exitOK, "job", "get", first), `when its children have ended`)
+	s.want(s.fl(exitOK, "job", "get", second), `when the queue quota has room`)
+	why := s.fl(exitOK, "job", "why", second)
+	s.want(strings.Join(strings.Fields(why), " "), `until the quota of queue unserved has room`, `to wait for room under a quota`)
+}
