@@ -177,6 +177,19 @@ _246FB86 = [
 ]
 
 _825FA3E3 = [
+    Difference(
+        "resumable.py",
+        'after=[cover]) for name in "ab"})',
+        'after=[cover]) for name in "ab"}) if run.attempt > 1 else []',
+        "unblocked children keep their place, so all would finish before the parent's retry and it would not be suspended",
+    ),
+    Difference(
+        "test_resume.py",
+        """info = self.failure(job)
+        self.assertEqual((info.attempt, info.error.partition(":")[0]), (2, "fairlane.QuotaExceeded"))""",
+        "self.assertEqual(job.wait(PATIENCE), 0)",
+        "a parent that fills its quota can still enqueue a child",
+    ),
     *_OBSERVED_STOP,
     _REJECTED_OUTPUT,
     *(

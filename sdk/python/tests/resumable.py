@@ -277,9 +277,9 @@ async def mistaken(r, run, log):
 @program
 async def book(r, run, log):
     cover = await r.enqueue("cover", drawing(log, f"cover{run.attempt}"), limited_by=list(run.limited_by))
-    pages = await r.enqueue_many({name: NewJob.of(drawing(log, name), after=[cover]) for name in "ab"})
     if run.attempt == 1:
         raise OSError("midway")
+    pages = await r.enqueue_many({name: NewJob.of(drawing(log, name), after=[cover]) for name in "ab"})
     assert (await r.wait_for([]), cover.name) == ([], "cover")
     return [page.text for page in await r.wait_for([*reversed(pages), cover])]
 
