@@ -9,15 +9,16 @@ import (
 
 func TestRunStepWaitsForALimit(t *testing.T) {
 	s := newScripts(t)
+	s.keys["ana"] = strings.TrimSpace(must(t, "key", "create", "operator", "--role", "admin", "--data", filepath.Join(s.dir, "data")))
 	limit := func(args ...string) string {
-		return must(t, append(append([]string{"limit"}, args...), "llm", "--data", filepath.Join(s.dir, "data"))...)
+		return s.fl(exitOK, append(append([]string{"limit"}, args...), "llm")...)
 	}
 	limit("set", "--steps")
-	const paused = `
+	paused := `
 		pay='echo add_cost=5 >> "$FAIRLANE_REPORT"; echo paid >> calls'
 		fairlane run step a -- sh -c "$pay"
 		fairlane run step free -- true
-		fairlane run step b -- sh -c "$pay; fairlane limit pause llm --data data"
+		fairlane run step b -- sh -c "$pay; FAIRLANE_API_KEY=` + s.keys["ana"] + ` fairlane limit pause llm -e ` + s.api + `"
 	`
 	worker := s.work("worker", "--release-after", "50ms")
 	id := s.enqueue(paused+`fairlane run step c -- sh -c "$pay"`, "--limit", "llm", "--max-attempts", "1")
@@ -34,6 +35,6 @@ func TestRunStepWaitsForALimit(t *testing.T) {
 	s.wait(s.enqueue(paused+`
 		fairlane run step left -- sh -c "$pay" >/dev/null 2>&1 &
 		fairlane run step killed -- sh -c "$pay" &
-		sleep 0.3; kill -9 $!; exit 100`, "--limit", "llm"), exitFailed)
+		sleep 0.3; kill -9 $!; exit 100`, "--limit", "llm"), exitJobFailed)
 	s.want(s.file("calls"), `^(paid\n){5}$`)
 }
