@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -47,17 +48,22 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestAgentsUnderChaos(t *testing.T) {
-	testenv.Long(t)
+// examples returns the commands of the workers, without their names.
+func examples(t *testing.T) map[string][]string {
 	python := os.Getenv("AGENTS_PYTHON")
 	if python == "" {
 		testenv.Missing(t, "the libraries of the agent examples", "run e2e/agents/run")
 	}
-	for name, command := range map[string][]string{
+	return map[string][]string{
 		"openai":    {python, "-m", "fairlane", "worker", "refund_agent", "--lanes", "default:4", "--take-over", "--worker-name"},
 		"langgraph": {python, "-m", "fairlane", "worker", "refund_graph", "--lanes", "default:4", "--take-over", "--worker-name"},
 		"ai":        {"node", "../sdk/js/build/agent.mjs"},
-	} {
+	}
+}
+
+func TestAgentsUnderChaos(t *testing.T) {
+	testenv.Long(t)
+	for name, command := range examples(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
@@ -81,7 +87,7 @@ func TestAgentsUnderChaos(t *testing.T) {
 	}
 }
 
-// service is a cluster with authentication, two workers and two users, each with the least that it needs.
+// service is a cluster with authentication, workers and users, each with the least that it needs.
 type service struct {
 	t            *testing.T
 	cluster      *harness.Cluster
@@ -94,30 +100,41 @@ type service struct {
 
 func startService(ctx context.Context, t *testing.T, command []string) *service {
 	s := &service{t: t, cluster: harness.Start(t, harness.Options{}), provider: &provider{calls: map[modelCall]int{}}, command: command}
-	server := httptest.NewServer(s.provider)
+	s.start(ctx, s.provider, 2, 2)
+	return s
+}
+
+func (s *service) key(ctx context.Context, name string, role fairlanev1.Role, users ...string) string {
+	secret, err := s.cluster.PutKey(ctx, &fairlanev1.Key{Name: name, Roles: []fairlanev1.Role{role}, Users: users})
+	must(s.t, err)
+	return secret
+}
+
+func (s *service) connect(key string) *fairlane.Client {
+	client, err := fairlane.Open(fairlane.Config{Endpoints: s.cluster.Addresses(), APIKey: key, Logger: slog.New(slog.DiscardHandler)})
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+func (s *service) start(ctx context.Context, api http.Handler, users, workers int) {
+	t, server := s.t, httptest.NewServer(api)
 	t.Cleanup(server.Close)
-	key := func(name string, role fairlanev1.Role, users ...string) string {
-		secret, err := s.cluster.PutKey(ctx, &fairlanev1.Key{Name: name, Roles: []fairlanev1.Role{role}, Users: users})
-		must(t, err)
-		return secret
-	}
-	for _, user := range []string{"u0", "u1"} {
-		client, err := fairlane.Open(fairlane.Config{Endpoints: s.cluster.Addresses(), APIKey: key(user, fairlanev1.Role_ROLE_CLIENT, user),
-			Logger: slog.New(slog.DiscardHandler)})
-		must(t, err)
-		t.Cleanup(func() { _ = client.Close() })
-		s.users = append(s.users, client)
+	var names []string
+	for n := range users {
+		user := fmt.Sprint("u", n)
+		names, s.users = append(names, user), append(s.users, s.connect(s.key(ctx, user, fairlanev1.Role_ROLE_CLIENT, user)))
 	}
 	s.env = append(os.Environ(), "FAIRLANE_ENDPOINTS="+strings.Join(s.cluster.Addresses(), ","),
-		"FAIRLANE_API_KEY="+key("agents", fairlanev1.Role_ROLE_WORKER, "u0", "u1"), "OPENAI_BASE_URL="+server.URL, "no_proxy=127.0.0.1",
+		"FAIRLANE_API_KEY="+s.key(ctx, "agents", fairlanev1.Role_ROLE_WORKER, names...), "OPENAI_BASE_URL="+server.URL, "no_proxy=127.0.0.1",
 		"PYTHONPATH=../sdk/python:../sdk/python/examples")
 	var err error
 	s.payments, err = os.OpenFile(filepath.Join(t.TempDir(), "payments"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	must(t, err)
 	t.Cleanup(func() { _ = s.payments.Close() })
-	s.startWorker("w0")
-	s.startWorker("w1")
-	return s
+	for n := range workers {
+		s.startWorker(fmt.Sprint("w", n))
+	}
 }
 
 func (s *service) startWorker(name string) {
