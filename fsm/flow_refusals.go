@@ -84,7 +84,7 @@ func refusalBackoff(r refusedJob, pause int64) int64 {
 	for i := uint32(0); i < r.backoffs && delay < defaultMaxBackoffMs; i++ {
 		delay *= 2
 	}
-	return max(pause, jittered(min(delay, defaultMaxBackoffMs), r.id, uint64(r.count)))
+	return max(pause, jittered(delay, r.id, uint64(r.count)))
 }
 
 // requeueRefused moves the job of a claim that has ended with a refusal.
@@ -166,11 +166,13 @@ func (m *machine) gotThrough(j *logv1.Job, succeeded bool) {
 	}
 }
 
-// noteProgress is for a save that is not applied yet. A new step or a cursor resets the job's count.
-// Only one with a cost shows that the provider accepts requests.
+// noteProgress is for a save that is not applied yet. A new step or an overwritten cursor resets the
+// job's count. A new cursor does not, because a framework can log the refusal itself in one. Only a
+// save with a cost shows that the provider accepts requests.
 func (m *machine) noteProgress(s *logv1.SaveCheckpoints, j *logv1.Job) {
 	if m.refusals.Len() == 0 || !slices.ContainsFunc(s.GetCheckpoints(), func(c *logv1.NewCheckpoint) bool {
-		return c.Type == cursorCheckpoint || c.Type == stepCheckpoint && m.checkpointOf(j, c.Type, c.Name) == nil
+		isNew := m.checkpointOf(j, c.Type, c.Name) == nil
+		return c.Type == cursorCheckpoint && !isNew || c.Type == stepCheckpoint && isNew
 	}) {
 		return
 	}

@@ -127,9 +127,17 @@ func TestAPaidStepIsASuccess(t *testing.T) {
 		if save(s.running[0], c.name, c.cost); s.refuse(s.claim()) != c.pauses {
 			t.Errorf("after another job's step, want %+v", c)
 		}
-		s.run(2 * retryAfterMs)
+		s.run(3 * retryAfterMs)
 	}
 	own := s.claim()
+	s.must(&logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: &logv1.SaveCheckpoints{Session: s.running[1].session, Fence: own.GetFence(),
+		Checkpoints: []*logv1.NewCheckpoint{{Type: logv1.CheckpointType_CHECKPOINT_TYPE_CURSOR, Name: "log of the error"}}}}})
+	if s.refuse(own) {
+		t.Error("a new cursor has reset the job's count")
+	}
+	s.run(5 * retryAfterMs)
+	slices.Reverse(s.idle) // only its worker can resume it
+	own = s.claim()
 	if save(s.running[1], "own", 0); !s.refuse(own) {
 		t.Error("the job's own step did not reset its count")
 	}
@@ -151,7 +159,7 @@ func TestOnlyTheDefaultBackoffHasJitter(t *testing.T) {
 		}
 		slices.Sort(delays)
 		delays = slices.Compact(delays)
-		if slices.Max(delays) > 1000 || name == "default" && (delays[0] < 750 || len(delays) < 70) || name != "default" && delays[0] != 1000 {
+		if most := slices.Max(delays); delays[0] < 1000 || name == "default" && (most > 1250 || len(delays) < 70) || name != "default" && most != 1000 {
 			t.Errorf("%s: the delays are %v", name, delays)
 		}
 	}

@@ -83,6 +83,30 @@ func TestPendingJobsDoNotStarveSteps(t *testing.T) {
 	}
 }
 
+func TestBusyWorkerGetsStartsBesideSteps(t *testing.T) {
+	t.Parallel()
+	w := newAgents(t, "default:8", tokenBudget())
+	w.plan = func(*logv1.Job) (int, int64) { return 9000, 3000 }
+	w.enqueue(8, limitedJob("ana", "llm", 1000))
+	w.work(30)
+	chat := limitedJob("ben", "llm", 3000)
+	chat.Queue = "chat"
+	w.enqueue(100, chat)
+	w.enqueue(200, &logv1.NewJob{Kind: "k", Queue: "local"})
+	r := &logv1.Register{Name: "busy", Nonce: 1, Lanes: lanesOf("chat>local:1")}
+	w.idle = []uint64{w.must(&logv1.Command{Op: &logv1.Command_Register{Register: r}}).GetSession().GetSession()}
+	w.tokens = sums{}
+	for range 180 {
+		c := w.claim()
+		if w.work(1); c != nil {
+			w.tokens["ben"] += c.GetJob().GetLimits().GetCost()
+			w.end(c.GetFence(), &logv1.Finish{})
+		}
+	}
+	w.between("Ben's percentage", w.tokens.percent("ben"), 45, 55)
+	w.between("percentage of the budget", float64(w.tokens.total())/1800, 96, 102)
+}
+
 func TestStepsOfQueuesTakeTurnsAndFifoKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 	w := newAgents(t, "*:8", tokenBudget())

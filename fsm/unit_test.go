@@ -44,7 +44,7 @@ func TestCopyJob(t *testing.T) {
 		Progress: &logv1.Progress{Ppm: 1}, Coordinator: "c", FirstDueMs: 17, Schedule: "s", ScheduleId: 18, FireMs: 19,
 		FireCause: logv1.FireCause_FIRE_CAUSE_TICK, By: "b", CancelledBy: "c", Rounding: exact, StartByMs: 20, Trace: &logv1.TraceContext{},
 		AffinityIgnored: true, Prerequisites: &logv1.Prerequisites{}, Lineage: &logv1.Lineage{}, Resume: &logv1.Resume{},
-		ValuesDropped: true}
+		ValuesDropped: true, Arrival: 21}
 	fields := j.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !j.ProtoReflect().Has(fields.Get(i)) {
@@ -61,7 +61,7 @@ func TestCopyJob(t *testing.T) {
 func TestCopyKey(t *testing.T) {
 	k := &logv1.ApiKey{Name: "n", Roles: []logv1.Role{1}, Users: []string{"u"}, AllUsers: true, Queues: []string{"q"}, Kinds: []string{"k"}, MaxSlots: 1,
 		CallsPerSecond: 2, ExpiresMs: 3, Description: "d", Group: "g", Secrets: []*logv1.Secret{{}}, CreatedMs: 4, CreatedBy: "c", LastUsedMs: 5, Revision: 6,
-		Prefix: "p", Quota: &logv1.KeyQuota{}, NewUsers: 7, NewUsersSinceMs: 8, AllowPause: true}
+		Prefix: "p", Quota: &logv1.KeyQuota{}, NewUsers: 7, NewUsersSinceMs: 8, AllowPause: true, AllowChildren: true}
 	fields := k.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !k.ProtoReflect().Has(fields.Get(i)) {

@@ -460,7 +460,7 @@ function Who({ turns }: { turns: Turns }) {
           now.
         </b>{" "}
         {first.held
-          ? "A worker holds capacity for it, and starts it as soon as it fits."
+          ? "A worker holds capacity for it, and starts it as soon as it can."
           : "Later jobs that fit are starting before it."}
       </p>
     );

@@ -138,7 +138,7 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
     return `Job ${held.headJob} is ahead of this one, and holds ${held.limit ? `limit ${held.limit}` : "the user's last slot"} while it waits for another limit.`;
   const hold = find("HOLD");
   if (hold)
-    return `${hold.lane?.worker ?? "A worker"} holds capacity for this job, which starts as soon as it fits.`;
+    return `${hold.lane?.worker ?? "A worker"} holds capacity for this job, which starts as soon as it can.`;
   const ahead = num(find("BEHIND")?.value);
   const closed = lanes.filter(({ constraints }) => constraints.some((one) => kindOf(one) !== "BEHIND"));
   if (lanes.length && closed.length === lanes.length) {

@@ -50,7 +50,7 @@ var notes = map[string]note{
 	"backoff": {"30s", "",
 		"A job that failed on a brief error is retried quickly, but not in a tight loop."},
 	"backoff_factor_percent": {"150", "",
-		"Doubling reduces the load on a failing dependency quickly. It is an integer so that every node computes the same delay. No jitter is added."},
+		"Doubling reduces the load on a failing dependency quickly. It is an integer so that every node computes the same delay. Only the default backoff has jitter."},
 	"max_backoff": {"1h", "",
 		"A job with many attempts is retried within ten minutes after its dependency recovers."},
 	"on_timeout": {"fail", "",
