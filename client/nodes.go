@@ -42,6 +42,7 @@ type node struct {
 	fairlanev1connect.DependencyServiceClient
 	fairlanev1connect.ExportServiceClient
 	fairlanev1connect.ResumeServiceClient
+	fairlanev1connect.StepLimitServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -158,6 +159,7 @@ func (n *nodes) newNode(base string) *node {
 	one.ExportServiceClient = fairlanev1connect.NewExportServiceClient(client, base, wireOptions)
 	one.DependencyServiceClient = fairlanev1connect.NewDependencyServiceClient(client, base, wireOptions)
 	one.ResumeServiceClient = fairlanev1connect.NewResumeServiceClient(client, base, wireOptions)
+	one.StepLimitServiceClient = fairlanev1connect.NewStepLimitServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }

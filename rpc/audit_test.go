@@ -63,7 +63,7 @@ var unaudited = map[string]string{
 	"the job's history names the caller": `JobService/Enqueue JobService/EnqueueMany JobService/Cancel JobService/Retry DependencyService/SealBatch`,
 	"a session's routine work": `JobService/OpenSession WorkerService/Register WorkerService/Work WorkerService/Claim WorkerService/Finish
 		WorkerService/Release WorkerService/Heartbeat WorkerService/AppendOutput WorkerService/WatchClaims
-		ResumeService/SaveCheckpoints ResumeService/AwaitSteps ResumeService/EnqueueChildren`,
+		ResumeService/SaveCheckpoints StepLimitService/AwaitSteps ResumeService/EnqueueChildren`,
 	"it changes nothing, and exports no state": `UserService/ListUsers UsageService/GetUsage KeyService/ListKeys KeyService/ListKeyless
 		KeyService/ListAudit ClusterService/Checkpoint ClusterService/Digest ClusterService/Verify ClusterService/ReadLog /metrics`,
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestAwaitStepsEndsWithThePause(t *testing.T) {
-	const method = "ResumeService/AwaitSteps"
+	const method = "StepLimitService/AwaitSteps"
 	w := newResumeWorld(t, logv1.Role_ROLE_WORKER)
 	operator := withKey(w.makeKey(t, &logv1.ApiKey{Name: "pauser", Roles: []logv1.Role{logv1.Role_ROLE_OPERATOR}}))
 	w.must(t, operator, "LimitService/SetLimit", `{"name":"llm","settings":{"steps":true}}`)

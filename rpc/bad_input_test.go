@@ -92,7 +92,7 @@ var goodCalls = map[string]goodCall{
 		"waits":[{"name":"sleep:n","timeoutMs":"1"}]}`,
 		[]string{"session", "fence", "checkpoints.type", "checkpoints.name"}, map[string]int{"checkpoints.name": 128, "checkpoints.value": 256 << 10,
 			"checkpoints.parent": 160, "checkpoints.output": 256 << 10, "waits.name": 160, "waits.parent": 160, "echoed": 128, "check_path.signal": 128}},
-	"ResumeService/AwaitSteps": {`{"session":"1","fence":"1","steps":{}}`, []string{"session", "fence", "steps"}, nil},
+	"StepLimitService/AwaitSteps": {`{"session":"1","fence":"1","steps":{}}`, []string{"session", "fence", "steps"}, nil},
 	"ResumeService/EnqueueChildren": {`{"session":"1","fence":"1","children":[{"name":"n","job":{"kind":"k"}}]}`,
 		[]string{"session", "fence", "children", "children.name", "children.job", "children.job.kind"}, under("children.", merged(name128, under("job.", newJobMost)))},
 	"ResumeService/SignalJob":       {`{"id":"1","name":"n"}`, []string{"id", "name"}, map[string]int{"name": 128, "json": 256 << 10, "data": 256 << 10}},

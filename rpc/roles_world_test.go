@@ -172,7 +172,7 @@ var aboutThings = map[string]string{
 	"DependencyService/ListPrerequisites": `{"id":"{held}"}`,
 	"ResumeService/SignalJob":             `{"id":"{held}","name":"signal-{user}"}`,
 	"ResumeService/ListCheckpoints":       `{"id":"{held}","values":true}`,
-	"ResumeService/AwaitSteps":            `{"session":"{session}","fence":"{fence}","steps":{}}`,
+	"StepLimitService/AwaitSteps":         `{"session":"{session}","fence":"{fence}","steps":{}}`,
 	"ResumeService/SaveCheckpoints":       `{"session":"{session}","fence":"{fence}"}`,
 	"ResumeService/EnqueueChildren":       `{"session":"{session}","fence":"{fence}","children":[{"name":"n","job":{"kind":"k","queue":"spare"}}]}`,
 	"JobService/Why":                      `{"id":"{held}"}`,

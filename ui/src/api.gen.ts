@@ -72,7 +72,6 @@ export interface Responses {
   "QueueService/PreviewOrder": PreviewOrderResponse;
   "QueueService/ResumeQueue": ResumeQueueResponse;
   "QueueService/SetQueue": SetQueueResponse;
-  "ResumeService/AwaitSteps": AwaitStepsResponse;
   "ResumeService/EnqueueChildren": EnqueueChildrenResponse;
   "ResumeService/ListCheckpoints": ListCheckpointsResponse;
   "ResumeService/SaveCheckpoints": SaveCheckpointsResponse;
@@ -89,6 +88,7 @@ export interface Responses {
   "ScheduleService/PutSchedule": PutScheduleResponse;
   "ScheduleService/ResumeSchedule": ResumeScheduleResponse;
   "ScheduleService/TriggerSchedule": TriggerScheduleResponse;
+  "StepLimitService/AwaitSteps": AwaitStepsResponse;
   "UsageService/GetUsage": GetUsageResponse;
   "UserService/ListShares": ListSharesResponse;
   "UserService/ListUsers": ListUsersResponse;

@@ -1961,14 +1961,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x15CHECKPOINT_TYPE_CHILD\x10\x03\x12\x1a\n" +
 	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04\x12\x19\n" +
 	"\x15CHECKPOINT_TYPE_ERROR\x10\x05\x12\x18\n" +
-	"\x14CHECKPOINT_TYPE_WAIT\x10\x062\xc9\x03\n" +
+	"\x14CHECKPOINT_TYPE_WAIT\x10\x062\xfa\x02\n" +
 	"\rResumeService\x12\\\n" +
-	"\x0fSaveCheckpoints\x12#.fairlane.v1.SaveCheckpointsRequest\x1a$.fairlane.v1.SaveCheckpointsResponse\x12M\n" +
-	"\n" +
-	"AwaitSteps\x12\x1e.fairlane.v1.AwaitStepsRequest\x1a\x1f.fairlane.v1.AwaitStepsResponse\x12\\\n" +
+	"\x0fSaveCheckpoints\x12#.fairlane.v1.SaveCheckpointsRequest\x1a$.fairlane.v1.SaveCheckpointsResponse\x12\\\n" +
 	"\x0fEnqueueChildren\x12#.fairlane.v1.EnqueueChildrenRequest\x1a$.fairlane.v1.EnqueueChildrenResponse\x12J\n" +
 	"\tSignalJob\x12\x1d.fairlane.v1.SignalJobRequest\x1a\x1e.fairlane.v1.SignalJobResponse\x12a\n" +
-	"\x0fListCheckpoints\x12#.fairlane.v1.ListCheckpointsRequest\x1a$.fairlane.v1.ListCheckpointsResponse\"\x03\x90\x02\x01BIZGgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1;fairlanev1b\x06proto3"
+	"\x0fListCheckpoints\x12#.fairlane.v1.ListCheckpointsRequest\x1a$.fairlane.v1.ListCheckpointsResponse\"\x03\x90\x02\x012a\n" +
+	"\x10StepLimitService\x12M\n" +
+	"\n" +
+	"AwaitSteps\x12\x1e.fairlane.v1.AwaitStepsRequest\x1a\x1f.fairlane.v1.AwaitStepsResponseBIZGgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1;fairlanev1b\x06proto3"
 
 var (
 	file_fairlane_v1_resume_proto_rawDescOnce sync.Once
@@ -2034,15 +2035,15 @@ var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	0,  // 19: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
 	1,  // 20: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
 	2,  // 21: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
-	5,  // 22: fairlane.v1.ResumeService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
-	13, // 23: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
-	16, // 24: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
-	18, // 25: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	13, // 22: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
+	16, // 23: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
+	18, // 24: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	5,  // 25: fairlane.v1.StepLimitService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
 	12, // 26: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
-	6,  // 27: fairlane.v1.ResumeService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
-	15, // 28: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
-	17, // 29: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
-	19, // 30: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	15, // 27: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
+	17, // 28: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
+	19, // 29: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	6,  // 30: fairlane.v1.StepLimitService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
 	26, // [26:31] is the sub-list for method output_type
 	21, // [21:26] is the sub-list for method input_type
 	21, // [21:21] is the sub-list for extension type_name
@@ -2070,7 +2071,7 @@ func file_fairlane_v1_resume_proto_init() {
 			NumEnums:      1,
 			NumMessages:   19,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_fairlane_v1_resume_proto_goTypes,
 		DependencyIndexes: file_fairlane_v1_resume_proto_depIdxs,

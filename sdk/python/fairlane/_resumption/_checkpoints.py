@@ -20,7 +20,7 @@ from .._requests import MAX_BYTES, MAX_JOBS, oversized
 from .._results import LIST_PREREQUISITES, decode_page
 
 SAVE = "ResumeService/SaveCheckpoints"
-AWAIT = "ResumeService/AwaitSteps"
+AWAIT = "StepLimitService/AwaitSteps"
 LIST = "ResumeService/ListCheckpoints"
 ENQUEUE = "ResumeService/EnqueueChildren"
 SIGNAL_JOB = "ResumeService/SignalJob"

@@ -23,6 +23,8 @@ const _ = connect.IsAtLeastVersion1_13_0
 const (
 	// ResumeServiceName is the fully-qualified name of the ResumeService service.
 	ResumeServiceName = "fairlane.v1.ResumeService"
+	// StepLimitServiceName is the fully-qualified name of the StepLimitService service.
+	StepLimitServiceName = "fairlane.v1.StepLimitService"
 )
 
 // These constants are the fully-qualified names of the RPCs defined in this package. They're
@@ -36,9 +38,6 @@ const (
 	// ResumeServiceSaveCheckpointsProcedure is the fully-qualified name of the ResumeService's
 	// SaveCheckpoints RPC.
 	ResumeServiceSaveCheckpointsProcedure = "/fairlane.v1.ResumeService/SaveCheckpoints"
-	// ResumeServiceAwaitStepsProcedure is the fully-qualified name of the ResumeService's AwaitSteps
-	// RPC.
-	ResumeServiceAwaitStepsProcedure = "/fairlane.v1.ResumeService/AwaitSteps"
 	// ResumeServiceEnqueueChildrenProcedure is the fully-qualified name of the ResumeService's
 	// EnqueueChildren RPC.
 	ResumeServiceEnqueueChildrenProcedure = "/fairlane.v1.ResumeService/EnqueueChildren"
@@ -47,6 +46,9 @@ const (
 	// ResumeServiceListCheckpointsProcedure is the fully-qualified name of the ResumeService's
 	// ListCheckpoints RPC.
 	ResumeServiceListCheckpointsProcedure = "/fairlane.v1.ResumeService/ListCheckpoints"
+	// StepLimitServiceAwaitStepsProcedure is the fully-qualified name of the StepLimitService's
+	// AwaitSteps RPC.
+	StepLimitServiceAwaitStepsProcedure = "/fairlane.v1.StepLimitService/AwaitSteps"
 )
 
 // ResumeServiceClient is a client for the fairlane.v1.ResumeService service.
@@ -54,9 +56,6 @@ type ResumeServiceClient interface {
 	// SaveCheckpoints stores steps and cursors for a live claim, all or none, and renews its lease. A
 	// request without checkpoints only confirms the claim and reports the cost. It is safe to resend.
 	SaveCheckpoints(context.Context, *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error)
-	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
-	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
-	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
 	// safe to resend. An API key needs the worker role, and allow_children or the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
@@ -85,12 +84,6 @@ func NewResumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(resumeServiceMethods.ByName("SaveCheckpoints")),
 			connect.WithClientOptions(opts...),
 		),
-		awaitSteps: connect.NewClient[v1.AwaitStepsRequest, v1.AwaitStepsResponse](
-			httpClient,
-			baseURL+ResumeServiceAwaitStepsProcedure,
-			connect.WithSchema(resumeServiceMethods.ByName("AwaitSteps")),
-			connect.WithClientOptions(opts...),
-		),
 		enqueueChildren: connect.NewClient[v1.EnqueueChildrenRequest, v1.EnqueueChildrenResponse](
 			httpClient,
 			baseURL+ResumeServiceEnqueueChildrenProcedure,
@@ -116,7 +109,6 @@ func NewResumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 // resumeServiceClient implements ResumeServiceClient.
 type resumeServiceClient struct {
 	saveCheckpoints *connect.Client[v1.SaveCheckpointsRequest, v1.SaveCheckpointsResponse]
-	awaitSteps      *connect.Client[v1.AwaitStepsRequest, v1.AwaitStepsResponse]
 	enqueueChildren *connect.Client[v1.EnqueueChildrenRequest, v1.EnqueueChildrenResponse]
 	signalJob       *connect.Client[v1.SignalJobRequest, v1.SignalJobResponse]
 	listCheckpoints *connect.Client[v1.ListCheckpointsRequest, v1.ListCheckpointsResponse]
@@ -125,15 +117,6 @@ type resumeServiceClient struct {
 // SaveCheckpoints calls fairlane.v1.ResumeService.SaveCheckpoints.
 func (c *resumeServiceClient) SaveCheckpoints(ctx context.Context, req *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error) {
 	response, err := c.saveCheckpoints.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AwaitSteps calls fairlane.v1.ResumeService.AwaitSteps.
-func (c *resumeServiceClient) AwaitSteps(ctx context.Context, req *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
-	response, err := c.awaitSteps.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -172,9 +155,6 @@ type ResumeServiceHandler interface {
 	// SaveCheckpoints stores steps and cursors for a live claim, all or none, and renews its lease. A
 	// request without checkpoints only confirms the claim and reports the cost. It is safe to resend.
 	SaveCheckpoints(context.Context, *v1.SaveCheckpointsRequest) (*v1.SaveCheckpointsResponse, error)
-	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
-	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
-	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
 	// EnqueueChildren creates one child for each name that the claim's job does not have yet. It is
 	// safe to resend. An API key needs the worker role, and allow_children or the client role.
 	EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error)
@@ -197,12 +177,6 @@ func NewResumeServiceHandler(svc ResumeServiceHandler, opts ...connect.HandlerOp
 		ResumeServiceSaveCheckpointsProcedure,
 		svc.SaveCheckpoints,
 		connect.WithSchema(resumeServiceMethods.ByName("SaveCheckpoints")),
-		connect.WithHandlerOptions(opts...),
-	)
-	resumeServiceAwaitStepsHandler := connect.NewUnaryHandlerSimple(
-		ResumeServiceAwaitStepsProcedure,
-		svc.AwaitSteps,
-		connect.WithSchema(resumeServiceMethods.ByName("AwaitSteps")),
 		connect.WithHandlerOptions(opts...),
 	)
 	resumeServiceEnqueueChildrenHandler := connect.NewUnaryHandlerSimple(
@@ -228,8 +202,6 @@ func NewResumeServiceHandler(svc ResumeServiceHandler, opts ...connect.HandlerOp
 		switch r.URL.Path {
 		case ResumeServiceSaveCheckpointsProcedure:
 			resumeServiceSaveCheckpointsHandler.ServeHTTP(w, r)
-		case ResumeServiceAwaitStepsProcedure:
-			resumeServiceAwaitStepsHandler.ServeHTTP(w, r)
 		case ResumeServiceEnqueueChildrenProcedure:
 			resumeServiceEnqueueChildrenHandler.ServeHTTP(w, r)
 		case ResumeServiceSignalJobProcedure:
@@ -249,10 +221,6 @@ func (UnimplementedResumeServiceHandler) SaveCheckpoints(context.Context, *v1.Sa
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.SaveCheckpoints is not implemented"))
 }
 
-func (UnimplementedResumeServiceHandler) AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.AwaitSteps is not implemented"))
-}
-
 func (UnimplementedResumeServiceHandler) EnqueueChildren(context.Context, *v1.EnqueueChildrenRequest) (*v1.EnqueueChildrenResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.EnqueueChildren is not implemented"))
 }
@@ -263,4 +231,82 @@ func (UnimplementedResumeServiceHandler) SignalJob(context.Context, *v1.SignalJo
 
 func (UnimplementedResumeServiceHandler) ListCheckpoints(context.Context, *v1.ListCheckpointsRequest) (*v1.ListCheckpointsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.ResumeService.ListCheckpoints is not implemented"))
+}
+
+// StepLimitServiceClient is a client for the fairlane.v1.StepLimitService service.
+type StepLimitServiceClient interface {
+	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
+	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
+	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
+}
+
+// NewStepLimitServiceClient constructs a client for the fairlane.v1.StepLimitService service. By
+// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
+// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
+// connect.WithGRPC() or connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewStepLimitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) StepLimitServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	stepLimitServiceMethods := v1.File_fairlane_v1_resume_proto.Services().ByName("StepLimitService").Methods()
+	return &stepLimitServiceClient{
+		awaitSteps: connect.NewClient[v1.AwaitStepsRequest, v1.AwaitStepsResponse](
+			httpClient,
+			baseURL+StepLimitServiceAwaitStepsProcedure,
+			connect.WithSchema(stepLimitServiceMethods.ByName("AwaitSteps")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// stepLimitServiceClient implements StepLimitServiceClient.
+type stepLimitServiceClient struct {
+	awaitSteps *connect.Client[v1.AwaitStepsRequest, v1.AwaitStepsResponse]
+}
+
+// AwaitSteps calls fairlane.v1.StepLimitService.AwaitSteps.
+func (c *stepLimitServiceClient) AwaitSteps(ctx context.Context, req *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
+	response, err := c.awaitSteps.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// StepLimitServiceHandler is an implementation of the fairlane.v1.StepLimitService service.
+type StepLimitServiceHandler interface {
+	// AwaitSteps reports that steps of a live claim wait for a named limit, and renews the lease. It returns
+	// when one of them may start, or after wait_ms. It is safe to resend, and the job keeps its turn.
+	AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error)
+}
+
+// NewStepLimitServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewStepLimitServiceHandler(svc StepLimitServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	stepLimitServiceMethods := v1.File_fairlane_v1_resume_proto.Services().ByName("StepLimitService").Methods()
+	stepLimitServiceAwaitStepsHandler := connect.NewUnaryHandlerSimple(
+		StepLimitServiceAwaitStepsProcedure,
+		svc.AwaitSteps,
+		connect.WithSchema(stepLimitServiceMethods.ByName("AwaitSteps")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/fairlane.v1.StepLimitService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case StepLimitServiceAwaitStepsProcedure:
+			stepLimitServiceAwaitStepsHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedStepLimitServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedStepLimitServiceHandler struct{}
+
+func (UnimplementedStepLimitServiceHandler) AwaitSteps(context.Context, *v1.AwaitStepsRequest) (*v1.AwaitStepsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.StepLimitService.AwaitSteps is not implemented"))
 }

@@ -98,7 +98,7 @@ export class Saves {
     const { calls } = this,
       sent = performance.now(),
       request = { ...calls.claim, ...this.stamp(), cost: this.running.cost, waitMs },
-      response = await calls.call("ResumeService/AwaitSteps", request, signal);
+      response = await calls.call("StepLimitService/AwaitSteps", request, signal);
     this.confirmedAt = Math.max(this.confirmedAt, sent);
     if (response["cancelled"]) await calls.stop("CANCELLED");
     this.grants.accept(response["grant"] as StepGrant | undefined);
