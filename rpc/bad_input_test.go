@@ -246,9 +246,7 @@ func TestBadInput(t *testing.T) {
 	if visited != len(goodCalls) {
 		t.Errorf("%d entries for %d methods", len(goodCalls), visited)
 	}
-	if after := node.fingerprint(t); after != before {
-		t.Errorf("bad input moved the machine\nfrom %+v\nto   %+v", before, after)
-	}
+	node.checkUnchanged(t, before)
 	t.Logf("%d bad requests", calls)
 }
 

@@ -118,9 +118,7 @@ func TestBadOutput(t *testing.T) {
 	wantReason(t, err, rpcerr.TooLarge)
 	_, err = node.workers().AppendOutput(t.Context(), &v1.AppendOutputRequest{Session: 1, Parts: []*v1.OutputPart{{Fence: 1, Progress: &v1.Progress{AtMs: 1}}}})
 	wantReason(t, err, rpcerr.InvalidArgument)
-	if after := node.fingerprint(t); after != before {
-		t.Error("the machine moved")
-	}
+	node.checkUnchanged(t, before)
 }
 
 // TestSlowReader: a connection whose reader does not read is ended, over HTTP/1.1 and HTTP/2.

@@ -514,7 +514,5 @@ func TestSSEBadInput(t *testing.T) {
 	if reason, _ := wireError(t, body); reason != rpcerr.UnknownMethod {
 		t.Errorf("POST: %s", body)
 	}
-	if after := node.fingerprint(t); after != before {
-		t.Error("the machine moved")
-	}
+	node.checkUnchanged(t, before)
 }

@@ -262,9 +262,7 @@ func TestBadProtocol(t *testing.T) {
 	}
 	_, err = grpc.Enqueue(t.Context(), &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "k", Payload: &v1.NewJob_Data{Data: make([]byte, 10<<20)}}})
 	wantReason(t, err, rpcerr.TooLarge)
-	if after := node.fingerprint(t); after != before {
-		t.Error("the machine moved")
-	}
+	node.checkUnchanged(t, before)
 	// The largest that is allowed.
 	if _, err = grpc.Enqueue(t.Context(), &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "k", Payload: &v1.NewJob_Data{Data: make([]byte, 1<<20)}}}); err != nil {
 		t.Error(err)

@@ -111,9 +111,7 @@ func TestRoles(t *testing.T) {
 			}
 		}
 	}
-	if node.fingerprint(t) != before {
-		t.Error("a refused call moved the machine")
-	}
+	node.checkUnchanged(t, before)
 }
 
 func serveTLS(t *testing.T, node *testNode, bundle *certs.Bundle) (address string) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
@@ -21,6 +22,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv/campaign"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -317,6 +319,24 @@ func (n *testNode) fingerprint(t testing.TB) fingerprint {
 		t.Fatal(err)
 	}
 	return out
+}
+
+// checkUnchanged allows for the empty batches with which a leader measures its disk after a slow write.
+func (n *testNode) checkUnchanged(t *testing.T, before fingerprint) {
+	t.Helper()
+	if after := n.fingerprint(t); after.index == before.index && after != before {
+		t.Error("the state changed without a log entry")
+	}
+	page, err := n.ReadLog(t.Context(), before.index+1, 1000, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range page.Entries {
+		var batch logv1.Batch
+		if entry.Type != "commands" || proto.Unmarshal(entry.Data, &batch) != nil || len(batch.GetCommands()) > 0 {
+			t.Errorf("log entry %d has changed the state: %s %v", entry.Index, entry.Type, &batch)
+		}
+	}
 }
 
 func TestMain(m *testing.M) {
