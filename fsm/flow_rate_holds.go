@@ -32,13 +32,8 @@ func (m *machine) holdsForRate(s *session, live *sessionLive, lane uint32, o sch
 	if m.limitDefs.Len() == 0 || !m.keepsTurns() || m.holdOf(s, live) != nil {
 		return false
 	}
-	o.Opens = func(limit string) bool {
-		g := m.gateLive[wholeGate(limit)]
-		return g.rec.taker != LaneRef{} && g.rec.taker != LaneRef{SessionID(s.id), lane} && g.rec.paused <= m.wall &&
-			!reached(g.rec.maxRunning, g.running)
-	}
-	first, found := m.fairChoice(o)
-	if !found || m.isAdmitted(&first.Job) {
+	first, found := m.firstBehindRate(o, LaneRef{SessionID(s.id), lane})
+	if !found {
 		return false
 	}
 	job := &first.Job
@@ -60,6 +55,16 @@ func (m *machine) holdsForRate(s *session, live *sessionLive, lane uint32, o sch
 	b.session, b.lane = s.id, lane
 	m.beginHold(job.ID, b)
 	return true
+}
+
+// firstBehindRate returns the job that a lane would get if another lane had not spent its rate.
+func (m *machine) firstBehindRate(o scheduler.Offer, lane LaneRef) (choice, bool) {
+	o.Opens = func(limit string) bool {
+		g := m.gateLive[wholeGate(limit)]
+		return g.rec.taker != LaneRef{} && g.rec.taker != lane && g.rec.paused <= m.wall && !reached(g.rec.maxRunning, g.running)
+	}
+	first, found := m.fairChoice(o)
+	return first, found && !m.isAdmitted(&first.Job)
 }
 
 // isBehindSteps reports whether the steps of running jobs in its queue go before a job. That can last

@@ -69,6 +69,7 @@ type rehearsal struct {
 
 	gates   map[gateID]*gate // as they were
 	taken   []choice
+	unsure  JobID            // the first of them instead of which a lane may hold its slot for a rate; 0: none
 	holds   []scheduler.Hold // that would begin or end
 	touched map[account]bool // only users and lines
 	ended   uint64           // the fence of a claim that seems to have ended; 0: none
@@ -221,6 +222,11 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 			r.setHold(list[len(list)-1].Hold, true)
 			continue
 		}
+		if r.unsure == 0 && m.shutGates > 0 {
+			if _, waits := m.firstBehindRate(o, LaneRef{}); waits {
+				r.unsure = c.Job.ID
+			}
+		}
 		r.taken = append(r.taken, c)
 		order := m.orderOf(&c.Pick)
 		m.spendTurns(&o, &c, order, uint64(m.LastFence())+uint64(len(r.taken)))
@@ -275,9 +281,9 @@ func (r *rehearsal) ordered(picks []choice) []OrderedJob {
 		rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
 		b, passed := m.passed.Get(rec.Job.Id)
 		shares := m.modeOf(pick.Line) == logv1.Mode_MODE_SHARE || m.modeOf(m.orderOf(&pick.Pick)) == logv1.Mode_MODE_SHARE
-		depends = depends || pick.Job.Uses().Flow != nil || !onlyUser && shares
+		depends = depends || pick.Job.ID == r.unsure || pick.Job.Uses().Flow != nil || !onlyUser && shares
 		out[i] = OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job), Passed: passed,
-			Held: b.session != 0, Estimated: depends && i > 0}
+			Held: b.session != 0, Estimated: depends && i > 0 || pick.Job.ID == r.unsure}
 	}
 	return out
 }

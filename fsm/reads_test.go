@@ -347,7 +347,7 @@ func TestOrderIsTrue(t *testing.T) {
 			if now := s.m.StoppedByHolds(waitingJobs(s.m)); !slices.Equal(now, stopped) {
 				return fmt.Errorf("holds stop the jobs %v after the previews, and %v before", now, stopped)
 			}
-			if len(s.m.Passed(1))+len(w.Backoffs) > 0 { // a hold or a probe can change the order
+			if len(s.m.Passed(1))+len(w.Backoffs) > 0 || w.Lanes[lane].HeldJob != 0 { // a hold or a probe can change the order
 				continue
 			}
 			lanes++

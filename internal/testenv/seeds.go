@@ -18,7 +18,8 @@ var failedSeeds = map[string][]uint64{
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779, 41849183},
 	// The end of a full lane's oldest claim opens a scarce limit (the first three) or lifts a hold (3414).
 	// In 4594 a success makes another worker back off, and in 108639639 a new worker starts a hold.
-	"TestOrderIsTrue": {108632298, 108637050, 9969, 3414, 4594, 108639639},
+	// In 255 and 684, a lane holds its slot for a rate.
+	"TestOrderIsTrue": {108632298, 108637050, 9969, 3414, 4594, 108639639, 255, 684},
 	// A byte quota shortens an error; a claim starts a hold; a bulk retry lists a refused job twice.
 	"TestNaive": {36200115, 36201030, 700307},
 	// Follow-ups fall behind: 361, 450 and 1005 lose a callback's copy, and 609 and 794 start a job
