@@ -159,7 +159,13 @@ func (m *machine) tellBatch(r *recount, s status) (changed bool) {
 		changed = m.tell(r, s, true)
 	}
 	if !stored || !m.jobs.Has(s.job) {
-		m.forgetCounted(edge{s.origin, s.batch})
+		// A deleted batch keeps the counted job until it has released the member.
+		e := edge{s.origin, s.batch}
+		was := m.countedJob(e)
+		if m.forgetCounted(e); was != s.origin {
+			m.reshelve(was)
+			m.reshelve(s.origin)
+		}
 	}
 	return changed
 }

@@ -439,6 +439,24 @@ func TestShortRetentionDeletesNoNeededResult(t *testing.T) {
 	w.stored("[]")
 }
 
+// The workshop checks that the indexes agree with a restored state while the members await their release.
+func TestMemberOfADeletedBatchIsRetried(t *testing.T) {
+	w := newWorkshop(t)
+	w.settings(&logv1.Settings{RetentionMs: proto.Int64(60_000)})
+	w.add("zip open", "page batch=1")
+	w.fails("page")
+	w.retry(2)
+	w.fails("page")
+	w.work = 0
+	w.do(&logv1.Command{Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: 1}}})
+	w.retry(2)
+	w.stored("[2 3 4]")
+	w.catchUp()
+	w.runs("page")
+	w.pass(60_000)
+	w.stored("[]")
+}
+
 func TestKeptResultsSpareOtherUsers(t *testing.T) {
 	for _, c := range []struct {
 		name              string
