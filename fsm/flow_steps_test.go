@@ -200,6 +200,27 @@ func TestResumptionPaysOnlyWhatItAdds(t *testing.T) {
 	}
 }
 
+func TestManualRetryPaysOnlyForItsOwnSteps(t *testing.T) {
+	t.Parallel()
+	w := newAgents(t, "default:1", tokenBudget())
+	w.enqueue(1, limitedJob("ana", "llm", 4000))
+	a := w.take()
+	a.send(a.paidStep(500))
+	a.finish(&logv1.Finish{Outcome: &logv1.Finish_Failure{Failure: &logv1.Failure{Error: "down", Discard: true}}})
+	w.must(retryCommand(a.job.GetId(), false))
+	retry := w.take()
+	w.pause("llm", 1000)
+	retry.send(retry.paidStep(300))
+	retry.await(1)
+	w.between("steps during the pause", float64(retry.granted()), 0, 0)
+	w.run(1000)
+	w.between("steps after it", float64(retry.granted()), 1, 1)
+	retry.finish(&logv1.Finish{})
+	if s, _ := w.m.LimitStatus("llm", w.wall); s.TotalStarts != 2 || s.TotalCost != 800 {
+		t.Errorf("%+v", s)
+	}
+}
+
 func TestMaxCostBoundsReports(t *testing.T) {
 	t.Parallel()
 	for steps, want := range map[bool]int64{false: 8000, true: 1000 * 8000} {

@@ -183,6 +183,7 @@ func (w *pipelines) claimed(claim *logv1.ClaimResult) {
 	s := w.ofJob[j.GetId()]
 	w.held[claim.GetFence()] = j.GetId()
 	s.claims, w.generations[claim.GetFence()] = s.claims+1, s.generation
+	s.lacksRoom = false
 	w.checkCheckpoints(s)
 	var listed, succeeded uint64
 	missing := w.m.Prerequisites(fsm.JobID(j.GetId()), 0, func(one *logv1.Job) bool {

@@ -31,6 +31,7 @@ type resumableStep struct {
 
 	waits      *logv1.Suspend
 	timesOutMs int64
+	lacksRoom  bool   // a quota has rejected a child of the latest attempt, which may wait for room
 	cancelling bool   // it was cancelled, and no child has been retried since
 	causedBy   uint64 // the child that failed job
 }
@@ -127,6 +128,7 @@ func (w *pipelines) enqueueChild(fence uint64, name string) {
 	case cancelled != (res.GetRefusal() != nil), !cancelled && len(ids) == 0 && !w.lossy:
 		w.failf("job %d is cancelled: %v, and its child got %v", w.held[fence], cancelled, res)
 	case len(ids) == 0:
+		s.lacksRoom = s.lacksRoom || res.GetChildren().GetRefusal().GetReason() == logv1.Reason_REASON_QUOTA_EXCEEDED
 	case known == "":
 		s.acknowledge(childType, name, fmt.Sprint(ids[0]))
 	case known != fmt.Sprint(ids[0]):
@@ -265,7 +267,7 @@ func (w *pipelines) checkCheckpoints(s *pipelineStep) {
 // checkSuspensions runs when no follow-up is left.
 func (w *pipelines) checkSuspensions() {
 	for _, s := range w.all(func(*pipelineStep) bool { return true }) {
-		busy := slices.ContainsFunc(s.children, func(id uint64) bool { return w.isBusy(w.steps[id]) })
+		busy := s.lacksRoom || slices.ContainsFunc(s.children, func(id uint64) bool { return w.isBusy(w.steps[id]) })
 		if s.waits != nil && !isFinal(s.state) && (s.waits.Signal == "" && !busy || s.saved[fsm.CheckpointKey{Type: signalType, Name: s.waits.Signal}] != "") {
 			w.failf("job %d missed what it waits for", s.job)
 		}

@@ -102,7 +102,8 @@ func TestFullBacklogDrains(t *testing.T) {
 				a.finish(claim.GetFence(), &logv1.Finish{Outcome: &logv1.Finish_Snooze{Snooze: &logv1.Snooze{DelayMs: 1000}}})
 			}
 		}
-		if cluster.reboot(); a.postponed == 0 || !fansOut && a.paid != jobs*steps {
+		fills := !fansOut || users > 1 // one user's children run before that user's next parent
+		if cluster.reboot(); fills && a.postponed == 0 || !fansOut && a.paid != jobs*steps {
 			return fmt.Errorf("%d paid steps for %d jobs, %d postponed", a.paid, jobs, a.postponed)
 		}
 		return nil

@@ -26,7 +26,9 @@ var failedSeeds = map[string][]uint64{
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
 	// A child is retried while follow-ups fall behind, and its parent's outer batch must not end.
-	"TestResumablePipelinePromises": {1574},
+	// In 428405401, a parent waits for a quota.
+	"TestResumablePipelinePromises": {1574, 428405401},
+	"TestAimedHistories":            {428405627},            // a member is retried before its deleted batch has released it
 	"TestReopenRandom":              {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
 	"TestTwins":                     {892401637},            // a replaced job holds a unique key
 
