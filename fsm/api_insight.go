@@ -196,6 +196,11 @@ func (i *Insight) Missed(sinceMs int64, owned func(user string) bool) (list []Mi
 //go:noinline
 func (i *Insight) Refused() []RefusedJob { return i.impl.(*insight).Refused() }
 
+// StepWaits lists the running jobs whose next step waits for a limit, oldest claim first.
+//
+//go:noinline
+func (i *Insight) StepWaits() []StepWait { return i.impl.(*insight).StepWaits() }
+
 // FailingSchedules lists the schedules that are not paused and have failed at least n times in a
 // row.
 //

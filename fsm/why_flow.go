@@ -46,6 +46,28 @@ func (q *inquiry) bindLimits() {
 	}
 }
 
+// StepWait is a running job and the limit for which its next step waits.
+type StepWait struct {
+	// Job must not be changed.
+	Job   *logv1.Job
+	Limit Constraint
+}
+
+func (i *insight) StepWaits() (list []StepWait) {
+	i.claims.Scan(func(_ uint64, c claim) bool {
+		if !waitsForStep(c.charges.GetMeter()) {
+			return true
+		}
+		if rec, ok := i.jobs.FindActive(c.job); ok {
+			for _, limit := range i.bindsStep(rec.Job) {
+				list = append(list, StepWait{rec.Job, limit})
+			}
+		}
+		return true
+	})
+	return list
+}
+
 // bindsStep returns the limit for which a step of a running job waits, if any.
 func (f *facts) bindsStep(j *logv1.Job) []Constraint {
 	c, _ := f.claims.Get(j.Fence)

@@ -91,6 +91,7 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 	now.Attempts = s.failingAttempts(ctx, insight, loads, now.ClockMs)
 	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })
 	now.Refused = slices.DeleteFunc(insight.Refused(), func(r fsm.RefusedJob) bool { return !ownJob(ctx, r.Job) })
+	now.StepWaits = slices.DeleteFunc(insight.StepWaits(), func(w fsm.StepWait) bool { return !ownJob(ctx, w.Job) })
 	failing := insight.FailingSchedules(explain.MinFailedRuns)
 	slices.SortFunc(failing, func(a, b fsm.FailingSchedule) int { return cmp.Compare(b.InARow, a.InARow) })
 	now.FailingSchedules = filtered(failing, maxSubjects, func(f fsm.FailingSchedule) bool {

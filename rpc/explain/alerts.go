@@ -56,6 +56,8 @@ type Situation struct {
 	Evicted []fsm.QueueLoad
 	// Refused jobs keep being rate limited while others succeed.
 	Refused []fsm.RefusedJob
+	// StepWaits are the running jobs that wait for a limit.
+	StepWaits []fsm.StepWait
 }
 
 // WaitingQueue is a queue in which jobs wait, and what binds the oldest of them.
@@ -81,7 +83,7 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 	}
 	failedJobs := failureAlerts(s)
 	list = slices.Concat(list, failedJobs, attemptAlerts(s, failedJobs), failingScheduleAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s),
-		refusedAlerts(s), fullAlerts(s), evictionAlerts(s), quotaAlerts(s), bypassAlerts(s.Bypassing))
+		stepAlerts(s, list), refusedAlerts(s), fullAlerts(s), evictionAlerts(s), quotaAlerts(s), bypassAlerts(s.Bypassing))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{

@@ -149,6 +149,27 @@ func limitAlert(a *fsm.WhyAnswer, alert *v1.Alert) bool {
 	return false
 }
 
+// stepAlerts is limitAlert for running jobs, which never time out while a step waits. It skips the
+// queues whose pending jobs have raised such an alert.
+func stepAlerts(s *Situation, raised []*v1.Alert) (list []*v1.Alert) {
+	reported := make(map[string]bool)
+	for _, a := range raised {
+		if a.GetKind() == "limit_paused" || a.GetKind() == "limit_debt" {
+			reported[a.GetQueue()] = true
+		}
+	}
+	for _, w := range s.StepWaits {
+		if reported[w.Job.GetQueue()] {
+			continue
+		}
+		alert := &v1.Alert{Queue: w.Job.GetQueue(), Job: w.Job.GetId(), User: w.Job.GetUser(), Detail: "Running jobs keep their slots while their next step waits."}
+		if limitAlert(&fsm.WhyAnswer{ClockMs: s.ClockMs, Constraints: []fsm.Constraint{w.Limit}}, alert) {
+			reported[alert.GetQueue()], list = true, append(list, alert)
+		}
+	}
+	return list
+}
+
 // exhaustedAlert completes the alert of a queue whose oldest job waits long for a limit, including
 // the wait that is still to come. It reports false for any other wait.
 func exhaustedAlert(q WaitingQueue, alert *v1.Alert) bool {
