@@ -456,8 +456,8 @@ function Who({ turns }: { turns: Turns }) {
     return (
       <p class="lead">
         <b>
-          Job <JobLink id={first.id} /> from {userName(first)} is first in line, but it does not fit a worker
-          now.
+          Job <JobLink id={first.id} /> from {userName(first)} is first in line, but it{" "}
+          {first.held ? "cannot start" : "does not fit a worker"} now.
         </b>{" "}
         {first.held
           ? "A worker holds capacity for it, and starts it as soon as it can."

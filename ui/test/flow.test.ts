@@ -90,6 +90,27 @@ test("a limit shows its use and who waits, and an operator can reopen it", async
   await signed.page.getByText("Limit api/llm is at its cost rate").waitFor();
 });
 
+test("a running job shows the limit that its next step waits for", async () => {
+  await call("LimitService/SetLimit", { name: "tokens", settings: { steps: true } });
+  const id = await enqueue("agents", "ana", { limitedBy: ["tokens"] }),
+    worker = await Hands.register(call, "agent-1", "agents:1"),
+    claim = await worker.claim(0);
+  assert(claim);
+  await call("LimitService/PauseLimit", { name: "tokens" });
+  await call("StepLimitService/AwaitSteps", {
+    session: worker.session,
+    fence: claim.fence,
+    steps: { waiting: 1 },
+    waitMs: 1,
+  });
+  await shows("limits/tokens", /Applies to starts and steps/);
+  await shows("", /Limit tokens is paused, and jobs in queue agents wait for it/);
+  await shows(`jobs/${id}`, /The next step is waiting: limit tokens is paused until it is resumed\./);
+  await call("LimitService/ResumeLimit", { name: "tokens" });
+  await signed.page.getByText("The next step is waiting").waitFor({ state: "detached" });
+  await worker.finish(claim);
+});
+
 test("a limit per key lists its keys, and a job's page raises only its own", async () => {
   await call("LimitService/SetLimit", {
     name: "site",
