@@ -247,7 +247,7 @@ func (w *pipelines) repairTheRest() {
 }
 
 func (w *pipelines) repairAndCheck(s *pipelineStep) {
-	doomed, first := w.needsStopped(s, map[uint64]bool{s.origin: true}), w.m.Totals().Enqueued+1
+	doomed, first := w.isDoomed(s), w.m.Totals().Enqueued+1
 	canReturn := w.all(func(d *pipelineStep) bool {
 		return d.state == logv1.State_STATE_CANCELLED && !d.stopped && !d.abandoned && !w.isAbandoned(d) && !d.started && (d.batch == 0 || w.isOpenTo(d.batch)) && d.byFailure
 	})
@@ -300,22 +300,32 @@ func (w *pipelines) isOpenTo(batch uint64) bool {
 	return w.steps[batch].stored && !w.steps[batch].abandoned
 }
 
-// needsStopped reports whether a step cannot succeed without one that was cancelled on purpose.
-// repaired has the steps that its repair retries.
-func (w *pipelines) needsStopped(s *pipelineStep, repaired map[uint64]bool) bool {
-	if s.tolerant {
+// isDoomed reports whether a step cannot succeed without one that was cancelled on purpose. A repair
+// can reach a member before the batch that brings it back, so this searches until it finds no new step.
+func (w *pipelines) isDoomed(s *pipelineStep) (doomed bool) {
+	repaired := map[uint64]bool{}
+	for before := -1; before < len(repaired); {
+		before = len(repaired)
+		doomed = w.needsStopped(s, map[uint64]bool{s.origin: true}, repaired)
+	}
+	return doomed
+}
+
+// needsStopped is one search of isDoomed. It adds the steps that the repair retries to repaired.
+func (w *pipelines) needsStopped(s *pipelineStep, visited, repaired map[uint64]bool) (found bool) {
+	if repaired[s.origin] = true; s.tolerant {
 		return false
 	}
 	for _, id := range slices.Concat(s.after, s.members) {
 		need := w.steps[id]
-		if need.successes > 0 || repaired[id] {
+		if need.successes > 0 || visited[id] {
 			continue
 		}
 		inCancelledBatch := need.batch != 0 && !repaired[need.batch] && !w.isOpenTo(need.batch) &&
 			(need.state == logv1.State_STATE_CANCELLED || w.steps[need.batch].abandoned && w.steps[need.batch].stored)
-		if repaired[id] = true; need.stopped || inCancelledBatch || w.isAbandoned(need) && !repaired[need.parent] || w.needsStopped(need, repaired) {
-			return true
+		if visited[id] = true; need.stopped || inCancelledBatch || w.isAbandoned(need) && !visited[need.parent] || w.needsStopped(need, visited, repaired) {
+			found = true
 		}
 	}
-	return false
+	return found
 }

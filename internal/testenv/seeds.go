@@ -26,8 +26,8 @@ var failedSeeds = map[string][]uint64{
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
 	// A child is retried while follow-ups fall behind, and its parent's outer batch must not end.
-	// In 428405401, a parent waits for a quota.
-	"TestResumablePipelinePromises": {1574, 428405401},
+	// In 428405401, a parent waits for a quota. In 7005049, a repair reaches a member before its batch.
+	"TestResumablePipelinePromises": {1574, 428405401, 7005049},
 	"TestAimedHistories":            {428405627},            // a member is retried before its deleted batch has released it
 	"TestReopenRandom":              {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
 	"TestTwins":                     {892401637},            // a replaced job holds a unique key
