@@ -57,7 +57,8 @@ func TestRunStepStreamsOnce(t *testing.T) {
 	}
 }
 
-// The wait that loses is killed in one script, and outlives the other.
+// The wait that loses is killed in one script, and outlives the other. If it suspended the job again,
+// the job would never finish. A command that starts slowly can add an attempt, as a late branch.
 func TestRunWaitsRace(t *testing.T) {
 	s := newScripts(t)
 	s.work("worker")
@@ -67,7 +68,7 @@ func TestRunWaitsRace(t *testing.T) {
 			fairlane run wait-signal reject --within 2h & wait $!
 			` + end + `
 			echo rejected in attempt $FAIRLANE_ATTEMPT`)
-		s.want(s.approve(id, "reject"), `^rejected in attempt 2\n$`)
+		s.want(s.approve(id, "reject"), `^rejected in attempt [2-9]\n$`)
 	}
 }
 
