@@ -206,8 +206,8 @@ func (f *forecast) newGate(id gateID, waiting JobID) *gateForecast {
 			jobs = min(jobs, (g.cost.units+max(g.usualCost, 1)-1)/max(g.usualCost, 1))
 		}
 		// Handlers report actual costs, and those set the pace.
-		if whole := f.m.gateLive[wholeGate(id.Limit)].rec; whole.totalStarts > 0 {
-			g.usualCost = whole.totalCost / whole.totalStarts
+		if whole := f.m.gateLive[wholeGate(id.Limit)].rec; whole.totalStarts > whole.forgivenStarts {
+			g.usualCost = whole.averageCost()
 		}
 	}
 	tokens := max(jobs, 0) * wholeSlot

@@ -35,6 +35,13 @@ type gate struct {
 	totalStarts, totalCost int64 // of a whole gate
 	steps                  stepTurns
 	taker                  LaneRef // of the last start or step under a whole gate with a rate; zero after a held job
+
+	forgivenStarts, forgivenCost int64 // the part of the totals that averageCost ignores
+}
+
+// averageCost is that of a start or paid step under a whole gate.
+func (g *gate) averageCost() int64 {
+	return max(g.totalCost-g.forgivenCost, 0) / max(g.totalStarts-g.forgivenStarts, 1)
 }
 
 // pauser is the origin of a pause. It is immutable.

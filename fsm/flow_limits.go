@@ -227,6 +227,9 @@ func (m *machine) resumeLimit(c *logv1.ResumeLimit, res *logv1.Result) {
 			}
 		})
 	}
+	if c.GetForgiveDebt() {
+		m.forgetPrices(id)
+	}
 	if c.GetForgiveDebt() && id.Whole { // else the debtor would still wait behind all other users
 		m.dropLines(func(l scheduler.Line) bool { return l.Limit == id.Limit })
 	}

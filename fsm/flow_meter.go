@@ -100,8 +100,7 @@ func (m *machine) startMeter(c claim, j *logv1.Job) {
 	}
 	e := m.editMeter(c, j)
 	if limit != "" && (resumes || j.Limits.Cost == nil) {
-		g := m.gateLive[wholeGate(limit)].rec
-		e.Price = min(g.totalCost/max(g.totalStarts, 1), MaxAmount)
+		e.Price = min(m.gateLive[wholeGate(limit)].rec.averageCost(), MaxAmount)
 	}
 	left := m.costsOf(e.named, max(declaredCost(j.Limits)-j.Resume.GetTotalCost(), 0))
 	for per, l := range e.Limits {
@@ -112,6 +111,23 @@ func (m *machine) startMeter(c claim, j *logv1.Job) {
 		}
 	}
 	e.store()
+}
+
+// forgetPrices is for a gate whose debt was forgiven. The next permits would otherwise reserve the
+// mistaken cost, or an average that includes it, and so restore the debt.
+func (m *machine) forgetPrices(id gateID) {
+	if !m.settingsOfLimit(id.Limit).GetSteps() {
+		return
+	}
+	m.updateGate(wholeGate(id.Limit), func(g *gate) { g.forgivenStarts, g.forgivenCost = g.totalStarts, g.totalCost })
+	for _, fence := range m.waitingFences(id) {
+		c, _ := m.claims.Get(fence)
+		if b := m.gateLive[id].rec.cost; b.amount > 0 && c.charges.Meter.Price > b.burst {
+			e := m.editMeter(c, m.claimed(c).Job)
+			e.Price = min(declaredCost(e.job.Limits), b.burst)
+			e.store()
+		}
+	}
 }
 
 // meterSave charges what a save reports, and returns its grant or nil. The job has recorded the cost.

@@ -54,7 +54,7 @@ func (m *machine) admits(live *gateLive) int64 {
 	}
 	if g.cost.amount > 0 {
 		whole := m.gateLive[wholeGate(g.Limit)].rec
-		usual := max(whole.totalCost/max(whole.totalStarts, 1), 1)
+		usual := max(whole.averageCost(), 1)
 		n = min(n, (g.cost.units+usual-1)/usual)
 	}
 	return max(n, 1)

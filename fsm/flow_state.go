@@ -61,6 +61,7 @@ func (f *flowFacts) write(e *encoder) {
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
 			StepsDueMs: g.steps.due, StepsQueue: g.steps.queue, StepsPassed: g.steps.passed, TakerSession: uint64(g.taker.Session), TakerLane: g.taker.Lane,
+			ForgivenStarts: g.forgivenStarts, ForgivenCost: g.forgivenCost,
 			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken, PausedBy: pausedBy, PausedByJob: pausedByJob})
 	})
 	f.lines.Scan(func(l lineState) bool {
@@ -109,6 +110,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
 			steps:  stepTurns{r.GetStepsDueMs(), r.GetStepsQueue(), r.GetStepsPassed()},
 			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
+			forgivenStarts: r.GetForgivenStarts(), forgivenCost: r.GetForgivenCost(),
 			taken: r.GetTakenMs(), pauser: pauserOf(r.GetPausedBy(), r.GetPausedByJob()), taker: LaneRef{SessionID(r.GetTakerSession()), r.GetTakerLane()}})
 		return err
 	case kindLine:

@@ -221,6 +221,30 @@ func TestManualRetryPaysOnlyForItsOwnSteps(t *testing.T) {
 	}
 }
 
+func TestForgivenCostIsNotReservedAgain(t *testing.T) {
+	t.Parallel()
+	w := newAgents(t, "default:4", tokenBudget())
+	w.enqueue(1, limitedJob("ana", "llm", 500))
+	a := w.take()
+	a.send(a.paidStep(60_000_000))
+	a.await(1)
+	w.must(&logv1.Command{Op: &logv1.Command_ResumeLimit{ResumeLimit: &logv1.ResumeLimit{Name: "llm", ForgiveDebt: true}}})
+	var err error
+	if w.m, err = restored(w.m); err != nil {
+		t.Fatal(err)
+	}
+	w.run(2000)
+	w.between("steps of the debtor", float64(a.granted()), 1, 1)
+	unestimated := limitedJob("ben", "llm", 1)
+	unestimated.Limits.Cost = nil
+	w.enqueue(3, unestimated)
+	for i := range 3 {
+		if w.take() == nil {
+			t.Fatalf("the limit is closed again after %d starts", i)
+		}
+	}
+}
+
 func TestMaxCostBoundsReports(t *testing.T) {
 	t.Parallel()
 	for steps, want := range map[bool]int64{false: 8000, true: 1000 * 8000} {

@@ -68,6 +68,17 @@ func seek(tree *btree.BTreeG[waiter], from waitingUser) (first waiter, found boo
 	return first, found
 }
 
+// waitingFences returns the claims that wait at a gate.
+func (m *machine) waitingFences(id gateID) (fences []uint64) {
+	m.waiters.inLine.Ascend(waitingUser{gate: id}.pivot(), func(w waiter) bool {
+		if w.gate == id {
+			fences = append(fences, w.fence)
+		}
+		return w.gate == id
+	})
+	return fences
+}
+
 func waiterOf(j *logv1.Job, number uint32) waiter {
 	_, id := gateAt(j, number)
 	job := boardJob(j)

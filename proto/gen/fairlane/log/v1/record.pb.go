@@ -3854,10 +3854,13 @@ type GateRecord struct {
 	StepsQueue  string `protobuf:"bytes,31,opt,name=steps_queue,json=stepsQueue,proto3" json:"steps_queue,omitempty"`
 	StepsPassed bool   `protobuf:"varint,32,opt,name=steps_passed,json=stepsPassed,proto3" json:"steps_passed,omitempty"`
 	// The lane that got the last start under a rate, unless it had held room for it. Since rules 10.
-	TakerSession  uint64 `protobuf:"varint,33,opt,name=taker_session,json=takerSession,proto3" json:"taker_session,omitempty"`
-	TakerLane     uint32 `protobuf:"varint,34,opt,name=taker_lane,json=takerLane,proto3" json:"taker_lane,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TakerSession uint64 `protobuf:"varint,33,opt,name=taker_session,json=takerSession,proto3" json:"taker_session,omitempty"`
+	TakerLane    uint32 `protobuf:"varint,34,opt,name=taker_lane,json=takerLane,proto3" json:"taker_lane,omitempty"`
+	// The totals when a limit on steps last had a debt forgiven. Its average starts there. Since rules 10.
+	ForgivenStarts int64 `protobuf:"varint,35,opt,name=forgiven_starts,json=forgivenStarts,proto3" json:"forgiven_starts,omitempty"`
+	ForgivenCost   int64 `protobuf:"varint,36,opt,name=forgiven_cost,json=forgivenCost,proto3" json:"forgiven_cost,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GateRecord) Reset() {
@@ -4033,6 +4036,20 @@ func (x *GateRecord) GetTakerSession() uint64 {
 func (x *GateRecord) GetTakerLane() uint32 {
 	if x != nil {
 		return x.TakerLane
+	}
+	return 0
+}
+
+func (x *GateRecord) GetForgivenStarts() int64 {
+	if x != nil {
+		return x.ForgivenStarts
+	}
+	return 0
+}
+
+func (x *GateRecord) GetForgivenCost() int64 {
+	if x != nil {
+		return x.ForgivenCost
 	}
 	return 0
 }
@@ -5711,7 +5728,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xce\x05\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\x9c\x06\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -5741,7 +5758,9 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\fsteps_passed\x18  \x01(\bR\vstepsPassed\x12#\n" +
 	"\rtaker_session\x18! \x01(\x04R\ftakerSession\x12\x1d\n" +
 	"\n" +
-	"taker_lane\x18\" \x01(\rR\ttakerLane\"\x8d\x01\n" +
+	"taker_lane\x18\" \x01(\rR\ttakerLane\x12'\n" +
+	"\x0fforgiven_starts\x18# \x01(\x03R\x0eforgivenStarts\x12#\n" +
+	"\rforgiven_cost\x18$ \x01(\x03R\fforgivenCost\"\x8d\x01\n" +
 	"\x0eRefusalsRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x12/\n" +
