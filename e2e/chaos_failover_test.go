@@ -124,8 +124,7 @@ func (c *chaos) killDuringChanges(ctx context.Context, rng *rand.Rand) error {
 			})
 		case 2:
 			err = c.killDuring(ctx, rng, leader, func(ctx context.Context, api harness.API) error {
-				_, err := api.Cluster.RemoveNode(ctx, &fairlanev1.RemoveNodeRequest{NodeId: id})
-				return err
+				return removeNode(ctx, api, id)
 			})
 			if err == nil {
 				err = c.ended(ctx, node, exitRemoved)

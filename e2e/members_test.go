@@ -102,6 +102,16 @@ func memberOf(s *fairlanev1.StatusResponse, id string) *fairlanev1.Member {
 	return s.GetMembers()[at]
 }
 
+// removeNode retries if the leader could not hand over within an election timeout, as the error advises.
+func removeNode(ctx context.Context, api harness.API, id string) error {
+	for attempt := 1; ; attempt++ {
+		_, err := api.Cluster.RemoveNode(ctx, &fairlanev1.RemoveNodeRequest{NodeId: id})
+		if harness.Reason(err) != "TRANSFER_FAILED" || attempt == 5 || sleep(ctx, time.Second) != nil {
+			return err
+		}
+	}
+}
+
 // remove a node and see it end with the reason.
 func (c *chaos) remove(ctx context.Context, n *harness.Node) error {
 	id, err := c.id(ctx, n)
@@ -110,8 +120,7 @@ func (c *chaos) remove(ctx context.Context, n *harness.Node) error {
 	}
 	begin := time.Now()
 	err = c.cluster.AnyFrom(ctx, n.Number+1, 0, func(ctx context.Context, api harness.API) error {
-		_, err := api.Cluster.RemoveNode(ctx, &fairlanev1.RemoveNodeRequest{NodeId: id})
-		return err
+		return removeNode(ctx, api, id)
 	})
 	if err != nil {
 		return fmt.Errorf("remove node %d: %w", n.Number, err)
