@@ -72,6 +72,7 @@ export interface Responses {
   "QueueService/PreviewOrder": PreviewOrderResponse;
   "QueueService/ResumeQueue": ResumeQueueResponse;
   "QueueService/SetQueue": SetQueueResponse;
+  "ResultService/WaitResults": WaitResultsResponse;
   "ResumeService/EnqueueChildren": EnqueueChildrenResponse;
   "ResumeService/ListCheckpoints": ListCheckpointsResponse;
   "ResumeService/SaveCheckpoints": SaveCheckpointsResponse;
@@ -774,6 +775,15 @@ export interface JobOptions {
   callback?: boolean;
 }
 
+export interface JobResult {
+  id?: string;
+  state?: JobState;
+  result?: string;
+  error?: string;
+  redacted?: boolean;
+  unknown?: ErrorBody;
+}
+
 // prettier-ignore
 export type JobState =
   | "JOB_STATE_UNSPECIFIED"
@@ -1474,6 +1484,7 @@ export interface SaveCheckpointsResponse {
   warning?: string;
   release?: boolean;
   grant?: StepGrant;
+  children?: Job[];
 }
 
 export interface Schedule {
@@ -1795,6 +1806,10 @@ export interface WaitLeaderResponse {
 export interface WaitResponse {
   job?: Job;
   index?: string;
+}
+
+export interface WaitResultsResponse {
+  results?: JobResult[];
 }
 
 export interface WaitStatus {

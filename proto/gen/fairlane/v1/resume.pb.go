@@ -336,7 +336,11 @@ type SaveCheckpointsRequest struct {
 	BusyMs int64 `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	// steps is set once a response has had a grant. Without it, each save that raises the cost counts as
 	// one paid step, and the job waits for nothing.
-	Steps         *StepCounts `protobuf:"bytes,13,opt,name=steps,proto3" json:"steps,omitempty"`
+	Steps *StepCounts `protobuf:"bytes,13,opt,name=steps,proto3" json:"steps,omitempty"`
+	// await_children says that the handler has nothing to do but wait for the children in waits. The leader
+	// can then delay the request by up to 50 ms while they run, which saves a suspension if they are quick.
+	// It also requests children in the response.
+	AwaitChildren bool `protobuf:"varint,14,opt,name=await_children,json=awaitChildren,proto3" json:"await_children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -460,6 +464,13 @@ func (x *SaveCheckpointsRequest) GetSteps() *StepCounts {
 		return x.Steps
 	}
 	return nil
+}
+
+func (x *SaveCheckpointsRequest) GetAwaitChildren() bool {
+	if x != nil {
+		return x.AwaitChildren
+	}
+	return false
 }
 
 // StepCounts describes the unsaved steps of an attempt, as of the request's sequence number. A step
@@ -1154,7 +1165,10 @@ type SaveCheckpointsResponse struct {
 	// release the job instead of starting another, as in a graceful shutdown.
 	Release bool `protobuf:"varint,9,opt,name=release,proto3" json:"release,omitempty"`
 	// grant is set if the request has steps, or if a named limit of the job applies to steps.
-	Grant         *StepGrant `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`
+	Grant *StepGrant `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`
+	// children has the succeeded children of the request's waits that are over, as ListPrerequisites returns
+	// them with results. It can lack any of them, for example if the results are large.
+	Children      []*Job `protobuf:"bytes,11,rep,name=children,proto3" json:"children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1248,6 +1262,13 @@ func (x *SaveCheckpointsResponse) GetRelease() bool {
 func (x *SaveCheckpointsResponse) GetGrant() *StepGrant {
 	if x != nil {
 		return x.Grant
+	}
+	return nil
+}
+
+func (x *SaveCheckpointsResponse) GetChildren() []*Job {
+	if x != nil {
+		return x.Children
 	}
 	return nil
 }
@@ -1830,7 +1851,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06output\x18\x12 \x01(\fR\x06output\x12\x16\n" +
 	"\x06echoed\x18\x13 \x01(\bR\x06echoed\x12\x18\n" +
 	"\aretried\x18\x14 \x01(\bR\aretried\x12\x17\n" +
-	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\xf3\x03\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\x9a\x04\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1847,7 +1868,8 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\n" +
 	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPath\x12\x17\n" +
 	"\abusy_ms\x18\f \x01(\x03R\x06busyMs\x12-\n" +
-	"\x05steps\x18\r \x01(\v2\x17.fairlane.v1.StepCountsR\x05stepsB\a\n" +
+	"\x05steps\x18\r \x01(\v2\x17.fairlane.v1.StepCountsR\x05steps\x12%\n" +
+	"\x0eawait_children\x18\x0e \x01(\bR\rawaitChildrenB\a\n" +
 	"\x05_cost\"T\n" +
 	"\n" +
 	"StepCounts\x12\x12\n" +
@@ -1901,7 +1923,7 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06parent\x18\x06 \x01(\tR\x06parent\x12\x16\n" +
 	"\x06output\x18\a \x01(\fR\x06output\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xcb\x02\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xf9\x02\n" +
 	"\x17SaveCheckpointsResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x16\n" +
@@ -1912,7 +1934,8 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\awarning\x18\b \x01(\tR\awarning\x12\x18\n" +
 	"\arelease\x18\t \x01(\bR\arelease\x12,\n" +
 	"\x05grant\x18\n" +
-	" \x01(\v2\x16.fairlane.v1.StepGrantR\x05grantJ\x04\b\a\x10\b\"{\n" +
+	" \x01(\v2\x16.fairlane.v1.StepGrantR\x05grant\x12,\n" +
+	"\bchildren\x18\v \x03(\v2\x10.fairlane.v1.JobR\bchildrenJ\x04\b\a\x10\b\"{\n" +
 	"\x16EnqueueChildrenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x121\n" +
@@ -2007,10 +2030,11 @@ var file_fairlane_v1_resume_proto_goTypes = []any{
 	(*ListCheckpointsRequest)(nil),  // 18: fairlane.v1.ListCheckpointsRequest
 	(*ListCheckpointsResponse)(nil), // 19: fairlane.v1.ListCheckpointsResponse
 	(*Position)(nil),                // 20: fairlane.v1.Position
-	(*NewJob)(nil),                  // 21: fairlane.v1.NewJob
-	(*ErrorBody)(nil),               // 22: fairlane.v1.ErrorBody
-	(*Repeat)(nil),                  // 23: fairlane.v1.Repeat
-	(JobState)(0),                   // 24: fairlane.v1.JobState
+	(*Job)(nil),                     // 21: fairlane.v1.Job
+	(*NewJob)(nil),                  // 22: fairlane.v1.NewJob
+	(*ErrorBody)(nil),               // 23: fairlane.v1.ErrorBody
+	(*Repeat)(nil),                  // 24: fairlane.v1.Repeat
+	(JobState)(0),                   // 25: fairlane.v1.JobState
 }
 var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.JobCheckpoint.type:type_name -> fairlane.v1.CheckpointType
@@ -2025,30 +2049,31 @@ var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	20, // 9: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
 	10, // 10: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
 	4,  // 11: fairlane.v1.SaveCheckpointsResponse.grant:type_name -> fairlane.v1.StepGrant
-	14, // 12: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
-	21, // 13: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
-	22, // 14: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
-	20, // 15: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
-	23, // 16: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
-	24, // 17: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
-	20, // 18: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
-	0,  // 19: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
-	1,  // 20: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
-	2,  // 21: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
-	13, // 22: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
-	16, // 23: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
-	18, // 24: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
-	5,  // 25: fairlane.v1.StepLimitService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
-	12, // 26: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
-	15, // 27: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
-	17, // 28: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
-	19, // 29: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
-	6,  // 30: fairlane.v1.StepLimitService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
-	26, // [26:31] is the sub-list for method output_type
-	21, // [21:26] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	21, // 12: fairlane.v1.SaveCheckpointsResponse.children:type_name -> fairlane.v1.Job
+	14, // 13: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
+	22, // 14: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
+	23, // 15: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
+	20, // 16: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
+	24, // 17: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
+	25, // 18: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
+	20, // 19: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
+	0,  // 20: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
+	1,  // 21: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
+	2,  // 22: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
+	13, // 23: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
+	16, // 24: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
+	18, // 25: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	5,  // 26: fairlane.v1.StepLimitService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
+	12, // 27: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
+	15, // 28: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
+	17, // 29: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
+	19, // 30: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	6,  // 31: fairlane.v1.StepLimitService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_resume_proto_init() }

@@ -2849,6 +2849,8 @@ type WorkCall struct {
 	//	*WorkCall_Release
 	//	*WorkCall_Heartbeat
 	//	*WorkCall_Output
+	//	*WorkCall_Save
+	//	*WorkCall_Children
 	Call          isWorkCall_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2943,6 +2945,24 @@ func (x *WorkCall) GetOutput() *AppendOutputRequest {
 	return nil
 }
 
+func (x *WorkCall) GetSave() *SaveCheckpointsRequest {
+	if x != nil {
+		if x, ok := x.Call.(*WorkCall_Save); ok {
+			return x.Save
+		}
+	}
+	return nil
+}
+
+func (x *WorkCall) GetChildren() *EnqueueChildrenRequest {
+	if x != nil {
+		if x, ok := x.Call.(*WorkCall_Children); ok {
+			return x.Children
+		}
+	}
+	return nil
+}
+
 type isWorkCall_Call interface {
 	isWorkCall_Call()
 }
@@ -2969,6 +2989,16 @@ type WorkCall_Output struct {
 	Output *AppendOutputRequest `protobuf:"bytes,6,opt,name=output,proto3,oneof"`
 }
 
+type WorkCall_Save struct {
+	// save and children need resume_calls in the stream's first response. A child's priority of 0 needs
+	// has_priority here, even in JSON.
+	Save *SaveCheckpointsRequest `protobuf:"bytes,7,opt,name=save,proto3,oneof"`
+}
+
+type WorkCall_Children struct {
+	Children *EnqueueChildrenRequest `protobuf:"bytes,8,opt,name=children,proto3,oneof"`
+}
+
 func (*WorkCall_Claim) isWorkCall_Call() {}
 
 func (*WorkCall_Finish) isWorkCall_Call() {}
@@ -2978,6 +3008,10 @@ func (*WorkCall_Release) isWorkCall_Call() {}
 func (*WorkCall_Heartbeat) isWorkCall_Call() {}
 
 func (*WorkCall_Output) isWorkCall_Call() {}
+
+func (*WorkCall_Save) isWorkCall_Call() {}
+
+func (*WorkCall_Children) isWorkCall_Call() {}
 
 // WorkResponse is one message to a worker. The first message has no answers and confirms that the
 // stream is established.
@@ -2990,7 +3024,9 @@ type WorkResponse struct {
 	Answers []*WorkAnswer `protobuf:"bytes,2,rep,name=answers,proto3" json:"answers,omitempty"`
 	// heartbeat_now tells the worker to send a heartbeat now, as in WatchClaimsResponse. Also send
 	// one after reconnecting, since changes may have been missed in between.
-	HeartbeatNow  bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
+	HeartbeatNow bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
+	// resume_calls is set in the first message if the stream accepts the calls save and children.
+	ResumeCalls   bool `protobuf:"varint,4,opt,name=resume_calls,json=resumeCalls,proto3" json:"resume_calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3046,6 +3082,13 @@ func (x *WorkResponse) GetHeartbeatNow() bool {
 	return false
 }
 
+func (x *WorkResponse) GetResumeCalls() bool {
+	if x != nil {
+		return x.ResumeCalls
+	}
+	return false
+}
+
 type WorkAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the ID of the call.
@@ -3058,6 +3101,8 @@ type WorkAnswer struct {
 	//	*WorkAnswer_Heartbeat
 	//	*WorkAnswer_Output
 	//	*WorkAnswer_Error
+	//	*WorkAnswer_Save
+	//	*WorkAnswer_Children
 	Answer        isWorkAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3161,6 +3206,24 @@ func (x *WorkAnswer) GetError() *ErrorBody {
 	return nil
 }
 
+func (x *WorkAnswer) GetSave() *SaveCheckpointsResponse {
+	if x != nil {
+		if x, ok := x.Answer.(*WorkAnswer_Save); ok {
+			return x.Save
+		}
+	}
+	return nil
+}
+
+func (x *WorkAnswer) GetChildren() *EnqueueChildrenResponse {
+	if x != nil {
+		if x, ok := x.Answer.(*WorkAnswer_Children); ok {
+			return x.Children
+		}
+	}
+	return nil
+}
+
 type isWorkAnswer_Answer interface {
 	isWorkAnswer_Answer()
 }
@@ -3190,6 +3253,14 @@ type WorkAnswer_Error struct {
 	Error *ErrorBody `protobuf:"bytes,7,opt,name=error,proto3,oneof"`
 }
 
+type WorkAnswer_Save struct {
+	Save *SaveCheckpointsResponse `protobuf:"bytes,8,opt,name=save,proto3,oneof"`
+}
+
+type WorkAnswer_Children struct {
+	Children *EnqueueChildrenResponse `protobuf:"bytes,9,opt,name=children,proto3,oneof"`
+}
+
 func (*WorkAnswer_Claim) isWorkAnswer_Answer() {}
 
 func (*WorkAnswer_Finish) isWorkAnswer_Answer() {}
@@ -3202,11 +3273,15 @@ func (*WorkAnswer_Output) isWorkAnswer_Answer() {}
 
 func (*WorkAnswer_Error) isWorkAnswer_Answer() {}
 
+func (*WorkAnswer_Save) isWorkAnswer_Answer() {}
+
+func (*WorkAnswer_Children) isWorkAnswer_Answer() {}
+
 var File_fairlane_v1_worker_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xfa\x02\n" +
+	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x18fairlane/v1/resume.proto\x1a\x17fairlane/v1/queue.proto\"\xfa\x02\n" +
 	"\x0fRegisterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12\x14\n" +
@@ -3417,20 +3492,23 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x05calls\x18\x03 \x03(\v2\x15.fairlane.v1.WorkCallR\x05calls\x12\x16\n" +
 	"\x06settle\x18\x04 \x03(\x04R\x06settle\x12\x1d\n" +
 	"\n" +
-	"keep_alive\x18\x05 \x01(\bR\tkeepAlive\"\xbf\x02\n" +
+	"keep_alive\x18\x05 \x01(\bR\tkeepAlive\"\xbd\x03\n" +
 	"\bWorkCall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
 	"\x05claim\x18\x02 \x01(\v2\x19.fairlane.v1.ClaimRequestH\x00R\x05claim\x124\n" +
 	"\x06finish\x18\x03 \x01(\v2\x1a.fairlane.v1.FinishRequestH\x00R\x06finish\x127\n" +
 	"\arelease\x18\x04 \x01(\v2\x1b.fairlane.v1.ReleaseRequestH\x00R\arelease\x12=\n" +
 	"\theartbeat\x18\x05 \x01(\v2\x1d.fairlane.v1.HeartbeatRequestH\x00R\theartbeat\x12:\n" +
-	"\x06output\x18\x06 \x01(\v2 .fairlane.v1.AppendOutputRequestH\x00R\x06outputB\x06\n" +
-	"\x04call\"\x85\x01\n" +
+	"\x06output\x18\x06 \x01(\v2 .fairlane.v1.AppendOutputRequestH\x00R\x06output\x129\n" +
+	"\x04save\x18\a \x01(\v2#.fairlane.v1.SaveCheckpointsRequestH\x00R\x04save\x12A\n" +
+	"\bchildren\x18\b \x01(\v2#.fairlane.v1.EnqueueChildrenRequestH\x00R\bchildrenB\x06\n" +
+	"\x04call\"\xa8\x01\n" +
 	"\fWorkResponse\x12\x1d\n" +
 	"\n" +
 	"leader_url\x18\x01 \x01(\tR\tleaderUrl\x121\n" +
 	"\aanswers\x18\x02 \x03(\v2\x17.fairlane.v1.WorkAnswerR\aanswers\x12#\n" +
-	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\xf8\x02\n" +
+	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12!\n" +
+	"\fresume_calls\x18\x04 \x01(\bR\vresumeCalls\"\xf8\x03\n" +
 	"\n" +
 	"WorkAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x122\n" +
@@ -3439,7 +3517,9 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\arelease\x18\x04 \x01(\v2\x1c.fairlane.v1.ReleaseResponseH\x00R\arelease\x12>\n" +
 	"\theartbeat\x18\x05 \x01(\v2\x1e.fairlane.v1.HeartbeatResponseH\x00R\theartbeat\x12;\n" +
 	"\x06output\x18\x06 \x01(\v2!.fairlane.v1.AppendOutputResponseH\x00R\x06output\x12.\n" +
-	"\x05error\x18\a \x01(\v2\x16.fairlane.v1.ErrorBodyH\x00R\x05errorB\b\n" +
+	"\x05error\x18\a \x01(\v2\x16.fairlane.v1.ErrorBodyH\x00R\x05error\x12:\n" +
+	"\x04save\x18\b \x01(\v2$.fairlane.v1.SaveCheckpointsResponseH\x00R\x04save\x12B\n" +
+	"\bchildren\x18\t \x01(\v2$.fairlane.v1.EnqueueChildrenResponseH\x00R\bchildrenB\b\n" +
 	"\x06answer*~\n" +
 	"\vEmptyReason\x12\x1c\n" +
 	"\x18EMPTY_REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3480,55 +3560,59 @@ func file_fairlane_v1_worker_proto_rawDescGZIP() []byte {
 var file_fairlane_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_fairlane_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_fairlane_v1_worker_proto_goTypes = []any{
-	(EmptyReason)(0),             // 0: fairlane.v1.EmptyReason
-	(ClaimStatus)(0),             // 1: fairlane.v1.ClaimStatus
-	(*RegisterRequest)(nil),      // 2: fairlane.v1.RegisterRequest
-	(*RegisterResponse)(nil),     // 3: fairlane.v1.RegisterResponse
-	(*Lane)(nil),                 // 4: fairlane.v1.Lane
-	(*ClaimRequest)(nil),         // 5: fairlane.v1.ClaimRequest
-	(*ClaimResponse)(nil),        // 6: fairlane.v1.ClaimResponse
-	(*Claim)(nil),                // 7: fairlane.v1.Claim
-	(*HeartbeatRequest)(nil),     // 8: fairlane.v1.HeartbeatRequest
-	(*HeartbeatResponse)(nil),    // 9: fairlane.v1.HeartbeatResponse
-	(*WatchClaimsRequest)(nil),   // 10: fairlane.v1.WatchClaimsRequest
-	(*WatchClaimsResponse)(nil),  // 11: fairlane.v1.WatchClaimsResponse
-	(*FinishRequest)(nil),        // 12: fairlane.v1.FinishRequest
-	(*OutputRest)(nil),           // 13: fairlane.v1.OutputRest
-	(*Success)(nil),              // 14: fairlane.v1.Success
-	(*Failure)(nil),              // 15: fairlane.v1.Failure
-	(*Suspend)(nil),              // 16: fairlane.v1.Suspend
-	(*Snooze)(nil),               // 17: fairlane.v1.Snooze
-	(*NextClaim)(nil),            // 18: fairlane.v1.NextClaim
-	(*FinishResponse)(nil),       // 19: fairlane.v1.FinishResponse
-	(*ReleaseRequest)(nil),       // 20: fairlane.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),      // 21: fairlane.v1.ReleaseResponse
-	(*DrainRequest)(nil),         // 22: fairlane.v1.DrainRequest
-	(*DrainResponse)(nil),        // 23: fairlane.v1.DrainResponse
-	(*DeregisterRequest)(nil),    // 24: fairlane.v1.DeregisterRequest
-	(*DeregisterResponse)(nil),   // 25: fairlane.v1.DeregisterResponse
-	(*ListWorkersRequest)(nil),   // 26: fairlane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),  // 27: fairlane.v1.ListWorkersResponse
-	(*WorkerTotals)(nil),         // 28: fairlane.v1.WorkerTotals
-	(*Worker)(nil),               // 29: fairlane.v1.Worker
-	(*WorkerResource)(nil),       // 30: fairlane.v1.WorkerResource
-	(*WorkerBackoff)(nil),        // 31: fairlane.v1.WorkerBackoff
-	(*LaneStatus)(nil),           // 32: fairlane.v1.LaneStatus
-	(*AppendOutputRequest)(nil),  // 33: fairlane.v1.AppendOutputRequest
-	(*OutputPart)(nil),           // 34: fairlane.v1.OutputPart
-	(*AppendOutputResponse)(nil), // 35: fairlane.v1.AppendOutputResponse
-	(*OutputStatus)(nil),         // 36: fairlane.v1.OutputStatus
-	(*WorkRequest)(nil),          // 37: fairlane.v1.WorkRequest
-	(*WorkCall)(nil),             // 38: fairlane.v1.WorkCall
-	(*WorkResponse)(nil),         // 39: fairlane.v1.WorkResponse
-	(*WorkAnswer)(nil),           // 40: fairlane.v1.WorkAnswer
-	nil,                          // 41: fairlane.v1.RegisterRequest.ResourcesEntry
-	nil,                          // 42: fairlane.v1.RegisterResponse.ResourcesEntry
-	(*Position)(nil),             // 43: fairlane.v1.Position
-	(*ErrorBody)(nil),            // 44: fairlane.v1.ErrorBody
-	(*Job)(nil),                  // 45: fairlane.v1.Job
-	(JobState)(0),                // 46: fairlane.v1.JobState
-	(*PreviewedJob)(nil),         // 47: fairlane.v1.PreviewedJob
-	(*Progress)(nil),             // 48: fairlane.v1.Progress
+	(EmptyReason)(0),                // 0: fairlane.v1.EmptyReason
+	(ClaimStatus)(0),                // 1: fairlane.v1.ClaimStatus
+	(*RegisterRequest)(nil),         // 2: fairlane.v1.RegisterRequest
+	(*RegisterResponse)(nil),        // 3: fairlane.v1.RegisterResponse
+	(*Lane)(nil),                    // 4: fairlane.v1.Lane
+	(*ClaimRequest)(nil),            // 5: fairlane.v1.ClaimRequest
+	(*ClaimResponse)(nil),           // 6: fairlane.v1.ClaimResponse
+	(*Claim)(nil),                   // 7: fairlane.v1.Claim
+	(*HeartbeatRequest)(nil),        // 8: fairlane.v1.HeartbeatRequest
+	(*HeartbeatResponse)(nil),       // 9: fairlane.v1.HeartbeatResponse
+	(*WatchClaimsRequest)(nil),      // 10: fairlane.v1.WatchClaimsRequest
+	(*WatchClaimsResponse)(nil),     // 11: fairlane.v1.WatchClaimsResponse
+	(*FinishRequest)(nil),           // 12: fairlane.v1.FinishRequest
+	(*OutputRest)(nil),              // 13: fairlane.v1.OutputRest
+	(*Success)(nil),                 // 14: fairlane.v1.Success
+	(*Failure)(nil),                 // 15: fairlane.v1.Failure
+	(*Suspend)(nil),                 // 16: fairlane.v1.Suspend
+	(*Snooze)(nil),                  // 17: fairlane.v1.Snooze
+	(*NextClaim)(nil),               // 18: fairlane.v1.NextClaim
+	(*FinishResponse)(nil),          // 19: fairlane.v1.FinishResponse
+	(*ReleaseRequest)(nil),          // 20: fairlane.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),         // 21: fairlane.v1.ReleaseResponse
+	(*DrainRequest)(nil),            // 22: fairlane.v1.DrainRequest
+	(*DrainResponse)(nil),           // 23: fairlane.v1.DrainResponse
+	(*DeregisterRequest)(nil),       // 24: fairlane.v1.DeregisterRequest
+	(*DeregisterResponse)(nil),      // 25: fairlane.v1.DeregisterResponse
+	(*ListWorkersRequest)(nil),      // 26: fairlane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),     // 27: fairlane.v1.ListWorkersResponse
+	(*WorkerTotals)(nil),            // 28: fairlane.v1.WorkerTotals
+	(*Worker)(nil),                  // 29: fairlane.v1.Worker
+	(*WorkerResource)(nil),          // 30: fairlane.v1.WorkerResource
+	(*WorkerBackoff)(nil),           // 31: fairlane.v1.WorkerBackoff
+	(*LaneStatus)(nil),              // 32: fairlane.v1.LaneStatus
+	(*AppendOutputRequest)(nil),     // 33: fairlane.v1.AppendOutputRequest
+	(*OutputPart)(nil),              // 34: fairlane.v1.OutputPart
+	(*AppendOutputResponse)(nil),    // 35: fairlane.v1.AppendOutputResponse
+	(*OutputStatus)(nil),            // 36: fairlane.v1.OutputStatus
+	(*WorkRequest)(nil),             // 37: fairlane.v1.WorkRequest
+	(*WorkCall)(nil),                // 38: fairlane.v1.WorkCall
+	(*WorkResponse)(nil),            // 39: fairlane.v1.WorkResponse
+	(*WorkAnswer)(nil),              // 40: fairlane.v1.WorkAnswer
+	nil,                             // 41: fairlane.v1.RegisterRequest.ResourcesEntry
+	nil,                             // 42: fairlane.v1.RegisterResponse.ResourcesEntry
+	(*Position)(nil),                // 43: fairlane.v1.Position
+	(*ErrorBody)(nil),               // 44: fairlane.v1.ErrorBody
+	(*Job)(nil),                     // 45: fairlane.v1.Job
+	(JobState)(0),                   // 46: fairlane.v1.JobState
+	(*PreviewedJob)(nil),            // 47: fairlane.v1.PreviewedJob
+	(*Progress)(nil),                // 48: fairlane.v1.Progress
+	(*SaveCheckpointsRequest)(nil),  // 49: fairlane.v1.SaveCheckpointsRequest
+	(*EnqueueChildrenRequest)(nil),  // 50: fairlane.v1.EnqueueChildrenRequest
+	(*SaveCheckpointsResponse)(nil), // 51: fairlane.v1.SaveCheckpointsResponse
+	(*EnqueueChildrenResponse)(nil), // 52: fairlane.v1.EnqueueChildrenResponse
 }
 var file_fairlane_v1_worker_proto_depIdxs = []int32{
 	41, // 0: fairlane.v1.RegisterRequest.resources:type_name -> fairlane.v1.RegisterRequest.ResourcesEntry
@@ -3575,40 +3659,44 @@ var file_fairlane_v1_worker_proto_depIdxs = []int32{
 	20, // 41: fairlane.v1.WorkCall.release:type_name -> fairlane.v1.ReleaseRequest
 	8,  // 42: fairlane.v1.WorkCall.heartbeat:type_name -> fairlane.v1.HeartbeatRequest
 	33, // 43: fairlane.v1.WorkCall.output:type_name -> fairlane.v1.AppendOutputRequest
-	40, // 44: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
-	6,  // 45: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
-	19, // 46: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
-	21, // 47: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
-	9,  // 48: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
-	35, // 49: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
-	44, // 50: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
-	2,  // 51: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
-	5,  // 52: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
-	8,  // 53: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
-	12, // 54: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
-	20, // 55: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
-	10, // 56: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
-	33, // 57: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
-	37, // 58: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
-	22, // 59: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
-	24, // 60: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
-	26, // 61: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
-	3,  // 62: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
-	6,  // 63: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
-	9,  // 64: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
-	19, // 65: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
-	21, // 66: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
-	11, // 67: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
-	35, // 68: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
-	39, // 69: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
-	23, // 70: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
-	25, // 71: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
-	27, // 72: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
-	62, // [62:73] is the sub-list for method output_type
-	51, // [51:62] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	49, // 44: fairlane.v1.WorkCall.save:type_name -> fairlane.v1.SaveCheckpointsRequest
+	50, // 45: fairlane.v1.WorkCall.children:type_name -> fairlane.v1.EnqueueChildrenRequest
+	40, // 46: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
+	6,  // 47: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
+	19, // 48: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
+	21, // 49: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
+	9,  // 50: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
+	35, // 51: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
+	44, // 52: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
+	51, // 53: fairlane.v1.WorkAnswer.save:type_name -> fairlane.v1.SaveCheckpointsResponse
+	52, // 54: fairlane.v1.WorkAnswer.children:type_name -> fairlane.v1.EnqueueChildrenResponse
+	2,  // 55: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
+	5,  // 56: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
+	8,  // 57: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
+	12, // 58: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
+	20, // 59: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
+	10, // 60: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
+	33, // 61: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
+	37, // 62: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
+	22, // 63: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
+	24, // 64: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
+	26, // 65: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
+	3,  // 66: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
+	6,  // 67: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
+	9,  // 68: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
+	19, // 69: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
+	21, // 70: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
+	11, // 71: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
+	35, // 72: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
+	39, // 73: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
+	23, // 74: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
+	25, // 75: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
+	27, // 76: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
+	66, // [66:77] is the sub-list for method output_type
+	55, // [55:66] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_worker_proto_init() }
@@ -3617,6 +3705,7 @@ func file_fairlane_v1_worker_proto_init() {
 		return
 	}
 	file_fairlane_v1_job_proto_init()
+	file_fairlane_v1_resume_proto_init()
 	file_fairlane_v1_queue_proto_init()
 	file_fairlane_v1_worker_proto_msgTypes[10].OneofWrappers = []any{
 		(*FinishRequest_Success)(nil),
@@ -3631,6 +3720,8 @@ func file_fairlane_v1_worker_proto_init() {
 		(*WorkCall_Release)(nil),
 		(*WorkCall_Heartbeat)(nil),
 		(*WorkCall_Output)(nil),
+		(*WorkCall_Save)(nil),
+		(*WorkCall_Children)(nil),
 	}
 	file_fairlane_v1_worker_proto_msgTypes[38].OneofWrappers = []any{
 		(*WorkAnswer_Claim)(nil),
@@ -3639,6 +3730,8 @@ func file_fairlane_v1_worker_proto_init() {
 		(*WorkAnswer_Heartbeat)(nil),
 		(*WorkAnswer_Output)(nil),
 		(*WorkAnswer_Error)(nil),
+		(*WorkAnswer_Save)(nil),
+		(*WorkAnswer_Children)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
