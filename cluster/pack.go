@@ -279,7 +279,7 @@ func (l *leadership) pack() *batch {
 			}
 		}
 		for _, p := range b.pending {
-			claims = append(claims, l.wakeFor(m, b, p.command.GetEnqueue().GetJobs())...)
+			claims = append(claims, l.wakeFor(m, b, l.newJobs(m, p.command))...)
 		}
 		b.pending = append(b.pending, claims...)
 	})

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/events"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -86,7 +88,7 @@ func (l *leadership) propose() {
 		if b.outputs > 0 {
 			l.restOutput(took)
 		}
-		if len(outcome.Outputs) > 0 {
+		if len(outcome.Outputs) > 0 || slices.ContainsFunc(outcome.Events, events.EndsJob) {
 			only := b.outputs == len(b.pending) && len(b.readers) == 0 && len(outcome.Events) == 0
 			l.node.wire.OutputCommitted(outcome.Index, only, queued == 0)
 		}

@@ -23,6 +23,21 @@ func grants(result *logv1.Result, w *wish) bool {
 		job.GetUser() == w.User && scheduler.SizeOf(job.GetMemoryBytes()) == w.Size && (w.Kind == "" || job.GetKind() == w.Kind))
 }
 
+// newJobs returns the jobs that a command is expected to add, with the fields that wakeFor reads.
+func (l *leadership) newJobs(m *fsm.Machine, command *logv1.Command) (jobs []*logv1.NewJob) {
+	enqueue := command.GetEnqueueChildren()
+	if enqueue == nil || len(l.byAge) == 0 {
+		return command.GetEnqueue().GetJobs()
+	}
+	user := m.JobWithoutPayload(m.ClaimedJob(fsm.Fence(enqueue.GetFence()))).GetUser()
+	for _, child := range enqueue.GetChildren() {
+		j := child.GetJob()
+		jobs = append(jobs, &logv1.NewJob{User: user, Queue: j.GetQueue(), Kind: j.GetKind(), MemoryBytes: j.GetMemoryBytes(), Limits: j.GetLimits(),
+			DelayMs: j.GetDelayMs(), RunAtMs: j.GetRunAtMs(), Coordinator: j.GetCoordinator()})
+	}
+	return jobs
+}
+
 // wakeFor wakes parked claims for the jobs that a command of the same batch makes.
 func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (claims []*pending) {
 	byKind := len(l.byAge) > 0 && m.KindsMatter()

@@ -57,6 +57,7 @@ type Config struct {
 
 	idleTick, keepalive, usesEvery time.Duration // 0: the defaults; tests set others
 	workerStreams, leaderWaits     int           // likewise
+	childGrace                     time.Duration // replaces graceWindow too
 }
 
 // CheckOrigin returns an error if origin is not valid in Config.AllowedOrigins.
@@ -85,6 +86,9 @@ type server struct {
 	turns       pace.Turns
 	nodes       knownNodes
 	leaderWaits leaderWaits
+	waitGroups  waitGroups
+	childGrace  time.Duration
+	graceWindow time.Duration
 	open        *openRequests
 	metrics     *metrics.Scraper
 	refusals    metrics.Refusals
@@ -105,6 +109,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	}
 	s.leaderWait = cmp.Or(cfg.LeaderWait, 5*time.Second)
 	s.leaderWaits.limit = int64(cmp.Or(cfg.leaderWaits, connectionLimit()/4))
+	s.childGrace, s.graceWindow = cmp.Or(cfg.childGrace, childGrace), cmp.Or(cfg.childGrace, graceWindow)
 	s.open = newOpenRequests(int(node.Events().MaxWatches()), cmp.Or(cfg.workerStreams, maxWorkerStreams), int(s.leaderWaits.limit))
 	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)

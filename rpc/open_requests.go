@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/events"
 	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -21,7 +22,7 @@ const maxWorkerStreams = 131_072
 
 // openRequests counts this node's streams and long polls by API key.
 type openRequests struct {
-	watches, workerStreams, leaderWaits headroom.Table
+	watches, workerStreams, leaderWaits, awaitedJobs headroom.Table
 }
 
 func newOpenRequests(watches, workerStreams, leaderWaits int) *openRequests {
@@ -29,6 +30,7 @@ func newOpenRequests(watches, workerStreams, leaderWaits int) *openRequests {
 		watches:       headroom.Table{Name: "open watches", Limit: watches},
 		workerStreams: headroom.Table{Name: "worker streams", Limit: workerStreams},
 		leaderWaits:   headroom.Table{Name: "WaitLeader long polls", Limit: leaderWaits},
+		awaitedJobs:   headroom.Table{Name: "awaited jobs", Limit: events.MaxAwaitedJobs},
 	}
 }
 

@@ -51,7 +51,9 @@ func (s *server) checkForwardable(ctx context.Context, leader *peer, request any
 // all do.
 func versionNeeded(request any) uint32 {
 	needs := uint32(compat.Version)
-	if addsLimit(request) {
+	if _, ok := request.(*v1.WaitResultsRequest); ok {
+		needs = waitResultsVersion
+	} else if addsLimit(request) {
 		needs = fsm.AddLimitRules
 	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {
 		needs = compat.ColdStartVersion

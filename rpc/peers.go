@@ -38,6 +38,7 @@ type peer struct {
 	fairlanev1connect.DependencyServiceClient
 	fairlanev1connect.ResumeServiceClient
 	fairlanev1connect.StepLimitServiceClient
+	fairlanev1connect.ResultServiceClient
 	fairlanev1connect.ExportServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
@@ -184,6 +185,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		DependencyServiceClient: fairlanev1connect.NewDependencyServiceClient(client, base, options...),
 		ResumeServiceClient:     fairlanev1connect.NewResumeServiceClient(client, base, options...),
 		StepLimitServiceClient:  fairlanev1connect.NewStepLimitServiceClient(client, base, options...),
+		ResultServiceClient:     fairlanev1connect.NewResultServiceClient(client, base, options...),
 		ExportServiceClient:     fairlanev1connect.NewExportServiceClient(client, base, options...),
 		JobControlServiceClient: fairlanev1connect.NewJobControlServiceClient(client, base, options...),
 	}

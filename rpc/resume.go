@@ -15,6 +15,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
+// A worker's stream carries these calls too.
+var (
+	saveCheckpoints = withChildren(logged(checkSaveCheckpoints, saveCheckpointsCommand, aboutFence, saveCheckpointsResponse, (*peer).SaveCheckpoints, always))
+	enqueueChildren = logged(checkEnqueueChildren, enqueueChildrenCommand, aboutFence, enqueueChildrenResponse, (*peer).EnqueueChildren, always)
+)
+
 // claimRequest is a request of a live claim.
 type claimRequest interface {
 	GetSession() uint64

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
@@ -103,6 +104,9 @@ type workStream struct {
 	caller *access.Caller
 	use    *auth.KeyUse // nil: the caller has no key
 
+	// delayed has a goroutine for each save that awaits children.
+	delayed sync.WaitGroup
+
 	// Of the reader alone.
 	session   uint64
 	stopWatch func()        // of the session; nil: none began
@@ -117,7 +121,7 @@ type workStream struct {
 
 // run the stream until it ends. What is answered by then is sent.
 func (w *workStream) run(ctx context.Context) error {
-	if err := w.stream.Send(&v1.WorkResponse{}); err != nil {
+	if err := w.stream.Send(&v1.WorkResponse{ResumeCalls: true}); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -127,6 +131,7 @@ func (w *workStream) run(ctx context.Context) error {
 	cancel()
 	gate.StopReading(ctx)
 	reader.Wait()
+	w.delayed.Wait()
 	if w.stopWatch != nil {
 		w.stopWatch()
 	}
@@ -185,6 +190,7 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 	}
 	tickets := make([]*cluster.Ticket, 0, len(message.GetCalls()))
 	var refused []*v1.WorkAnswer
+	var delayed []*workCall
 	calls := make([]*workCall, len(message.GetCalls()))
 	for i, r := range message.GetCalls() {
 		c := new(workCall) // each by itself: a claim that waits must not keep the others
@@ -196,13 +202,17 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 		}
 		w.sign(c.Command, w.caller)
 		w.dropLimitReport(c.Command)
-		tickets = append(tickets, &c.Ticket)
+		if r.GetSave().GetAwaitChildren() {
+			delayed = append(delayed, c)
+		} else {
+			tickets = append(tickets, &c.Ticket)
+		}
 	}
 	if err := w.enter(message, calls, refused); err != nil {
 		return err
 	}
 	if w.use != nil {
-		w.use.Spend(ctx, len(tickets))
+		w.use.Spend(ctx, len(tickets)+len(delayed))
 	}
 	if len(tickets) > 0 {
 		w.line.Submit(ctx, tickets)
@@ -214,8 +224,22 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 		w.bytes += bytes
 		w.mu.Unlock()
 	}
+	for _, c := range delayed {
+		w.submitAfterChildren(ctx, c)
+	}
 	w.settle(message.GetSettle())
 	return w.awaitRoom(ctx)
+}
+
+// submitAfterChildren submits a save in the background, so that it delays no other call.
+func (w *workStream) submitAfterChildren(ctx context.Context, c *workCall) {
+	w.mu.Lock()
+	w.bytes += proto.Size(c.Command)
+	w.mu.Unlock()
+	w.delayed.Go(func() {
+		w.awaitChildren(ctx, c.request.GetSave())
+		w.line.Submit(ctx, []*cluster.Ticket{&c.Ticket})
+	})
 }
 
 // check a message as a whole.
@@ -357,21 +381,25 @@ func (w *workStream) idle() bool {
 // send the answers that came together, in one message unless they are large.
 func (w *workStream) send(tickets []*cluster.Ticket) error {
 	answers := w.leave(tickets)
-	for len(answers) > 0 {
+	for sent := 0; len(answers) > 0; {
 		n, size := 0, 0
 		for n < len(answers) && n < maxWorkCalls && (n == 0 || size < maxAnswerBytes) {
+			if save := answers[n].GetSave(); save != nil { // only now, so that one message's results are in memory
+				w.addChildren(tickets[sent+n].Owner.(*workCall).request.GetSave(), save)
+			}
 			size += answerSize(answers[n])
 			n++
 		}
 		if err := w.stream.Send(&v1.WorkResponse{Answers: answers[:n]}); err != nil {
 			return err
 		}
-		answers = answers[n:]
+		clear(answers[:n])
+		answers, sent = answers[n:], sent+n
 	}
 	return nil
 }
 
-// leave makes the answers; their calls are unanswered no longer.
+// leave makes the answers, first those of the tickets; their calls are unanswered no longer.
 func (w *workStream) leave(tickets []*cluster.Ticket) []*v1.WorkAnswer {
 	answers := make([]*v1.WorkAnswer, 0, len(tickets))
 	bytes := 0
@@ -392,106 +420,4 @@ func (w *workStream) leave(tickets []*cluster.Ticket) []*v1.WorkAnswer {
 	default:
 	}
 	return answers
-}
-
-// workCall is one call of a worker's stream.
-type workCall struct {
-	cluster.Ticket
-	request *v1.WorkCall
-}
-
-// prepare the command of a call, after the checks that the call alone would meet.
-func (c *workCall) prepare(r *v1.WorkCall, session, lowest uint64) error {
-	c.request, c.Owner = r, c
-	switch call := r.GetCall().(type) {
-	case *v1.WorkCall_Claim:
-		c.Waits = call.Claim.GetWaitMs() > 0
-		ofNumber(&call.Claim.Lowest, call.Claim.GetNumber(), lowest)
-		return prepare(c, claim, call.Claim, &call.Claim.Session, session)
-	case *v1.WorkCall_Finish:
-		ofNumber(&call.Finish.Lowest, call.Finish.GetNumber(), lowest)
-		return prepare(c, finish, call.Finish, &call.Finish.Session, session)
-	case *v1.WorkCall_Release:
-		ofNumber(&call.Release.Lowest, call.Release.GetNumber(), lowest)
-		return prepare(c, release, call.Release, &call.Release.Session, session)
-	case *v1.WorkCall_Heartbeat:
-		return prepare(c, heartbeat, call.Heartbeat, &call.Heartbeat.Session, session)
-	case *v1.WorkCall_Output:
-		return prepare(c, appendOutput, call.Output, &call.Output.Session, session)
-	}
-	return rpcerr.New(rpcerr.InvalidArgument, "field", "call", "value", "missing", "want", "specify one of claim, finish, release, heartbeat or output")
-}
-
-// ofNumber gives a numbered call the lowest number of its message.
-func ofNumber(field *uint64, numbered, lowest uint64) {
-	if numbered != 0 && *field == 0 {
-		*field = lowest
-	}
-}
-
-// prepare r like the call alone. field is that of its session, which is the stream's.
-func prepare[Req, Resp any](c *workCall, alone *call[Req, Resp], r *Req, field *uint64, session uint64) error {
-	if *field != 0 && *field != session {
-		return rpcerr.New(rpcerr.InvalidArgument, "field", "session", "value", number(*field), "want", "omit it; the stream's session is "+number(session))
-	}
-	*field = session
-	if err := alone.check(r); err != nil {
-		return err
-	}
-	c.Command = alone.command(r)
-	if c.Command.GetClaim() != nil || c.Command.GetFinish() != nil && c.Command.GetFinish().GetRest() == nil {
-		return nil // the limits of their fields keep these far below maxCommandBytes
-	}
-	return checkSize(c.Command)
-}
-
-// answer of the call, as it is alone; what would be its error there is one here.
-func (c *workCall) answer(s *server) *v1.WorkAnswer {
-	out := &v1.WorkAnswer{Id: c.request.GetId()}
-	if err := c.fill(out); err != nil {
-		out.Answer = &v1.WorkAnswer_Error{Error: rpcerr.Body(s.failure(err))}
-	}
-	s.refusals.CountBody(out.GetError())
-	s.refusals.CountBody(out.GetFinish().GetError())
-	return out
-}
-
-func (c *workCall) fill(out *v1.WorkAnswer) error {
-	if c.Err != nil {
-		return c.Err
-	}
-	switch call := c.request.GetCall().(type) {
-	case *v1.WorkCall_Claim:
-		response, err := claim.respond(call.Claim, c.Command, c.Result, c.Parked)
-		out.Answer = &v1.WorkAnswer_Claim{Claim: response}
-		return err
-	case *v1.WorkCall_Finish:
-		response, err := finish.respond(call.Finish, c.Command, c.Result, 0)
-		out.Answer = &v1.WorkAnswer_Finish{Finish: response}
-		return err
-	case *v1.WorkCall_Release:
-		response, err := release.respond(call.Release, c.Command, c.Result, 0)
-		out.Answer = &v1.WorkAnswer_Release{Release: response}
-		return err
-	case *v1.WorkCall_Heartbeat:
-		response, err := heartbeat.respond(call.Heartbeat, c.Command, c.Result, 0)
-		out.Answer = &v1.WorkAnswer_Heartbeat{Heartbeat: response}
-		return err
-	case *v1.WorkCall_Output:
-		response, err := appendOutput.respond(call.Output, c.Command, c.Result, 0)
-		out.Answer = &v1.WorkAnswer_Output{Output: response}
-		return err
-	}
-	return nil
-}
-
-// answerSize is about how many bytes an answer has: what is large in one is the job.
-func answerSize(a *v1.WorkAnswer) int {
-	claim := a.GetClaim().GetClaim()
-	if claim == nil {
-		claim = a.GetFinish().GetNext().GetClaim()
-	}
-	const rest = 256
-	job := claim.GetJob()
-	return rest + len(job.GetData()) + len(job.GetJson()) + len(job.GetError())
 }

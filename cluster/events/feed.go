@@ -71,8 +71,10 @@ type Feed struct {
 	jobs       map[fsm.JobID]*topic
 	queues     map[string]*topic
 	prefixes   map[string]*topic
-	seen       uint64   // number of the first event that was not dispatched
-	dispatched Position // of the last one that was
+	ends       map[uint64]*endLink // by job
+	awaited    int                 // the links in ends
+	seen       uint64              // number of the first event that was not dispatched
+	dispatched Position            // of the last one that was
 	restores   uint64
 	round      uint64
 }
@@ -84,6 +86,7 @@ func New(c Config, start Position) *Feed {
 		config: c, ring: newRing(c.KeepEvents, c.KeepBytes, start), poke: make(chan struct{}, 1),
 		all: &topic{}, jobs: make(map[fsm.JobID]*topic), queues: make(map[string]*topic), prefixes: make(map[string]*topic),
 	}
+	f.ends = make(map[uint64]*endLink)
 	f.outputs.jobs = make(map[fsm.JobID]struct{})
 	f.workers.bySession = make(map[fsm.SessionID][]chan<- struct{})
 	return f
@@ -186,6 +189,9 @@ func (f *Feed) dispatchRound() (more bool) {
 		if t := f.jobs[e.Job]; t != nil {
 			t.touch(f.round)
 		}
+		if EndsJob(e.Event) {
+			f.ends[uint64(e.Job)].signal()
+		}
 		if t := f.queues[e.Queue]; t != nil && e.Queue != "" {
 			t.touch(f.round)
 		}
@@ -206,6 +212,11 @@ func (f *Feed) dispatchRound() (more bool) {
 		f.touchPrefixes("")
 	}
 	f.seen, f.dispatched = next, to
+	if lost {
+		for _, watches := range f.ends {
+			watches.signal()
+		}
+	}
 	if lost || everyJob {
 		for _, t := range f.jobs {
 			t.touch(f.round)

@@ -61,14 +61,9 @@ func (f *Feed) MaxWatches() int64 { return f.config.MaxWatches }
 func (f *Feed) Watch(name Topic, kind WatchKind) (*Watch, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.watches.Load() >= f.config.MaxWatches {
+	if !f.countWatch() {
 		return nil, false
 	}
-	if f.watches.Load() == 0 { // the dispatcher slept: nobody waits for what happened meanwhile
-		f.seen, f.dispatched = f.ring.tail()
-		_, f.restores = f.ring.now()
-	}
-	f.watches.Add(1)
 	w := &Watch{feed: f, name: name, kind: kind, share: f.kinds[kind].add(name.Owner, 1), changed: make(chan struct{}, 1)}
 	switch {
 	case name.Job != 0:
@@ -82,6 +77,19 @@ func (f *Feed) Watch(name Topic, kind WatchKind) (*Watch, bool) {
 	}
 	w.topic.add(w)
 	return w, true
+}
+
+// countWatch counts a new watch, unless there are too many. The caller holds mu.
+func (f *Feed) countWatch() bool {
+	if f.watches.Load() >= f.config.MaxWatches {
+		return false
+	}
+	if f.watches.Load() == 0 { // the dispatcher slept: nobody waits for what happened meanwhile
+		f.seen, f.dispatched = f.ring.tail()
+		_, f.restores = f.ring.now()
+	}
+	f.watches.Add(1)
+	return true
 }
 
 func topicOf[K comparable](topics map[K]*topic, key K, queue string) *topic {

@@ -55,21 +55,27 @@ type Table struct {
 }
 
 // Enter counts a request, unless its holder has too many. After true, call Leave.
-func (t *Table) Enter(h Holder) bool {
+func (t *Table) Enter(h Holder) bool { return t.EnterMany(h, 1) }
+
+// EnterMany is Enter for n entries.
+func (t *Table) EnterMany(h Holder, n int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if h != (Holder{}) && !Admits(t.held[h], 1, t.used, t.Limit) {
+	if h != (Holder{}) && !Admits(t.held[h], n, t.used, t.Limit) {
 		return false
 	}
-	t.used++
-	t.held.Add(h, 1)
+	t.used += n
+	t.held.Add(h, n)
 	return true
 }
 
 // Leave ends a request that Enter has counted.
-func (t *Table) Leave(h Holder) {
+func (t *Table) Leave(h Holder) { t.LeaveMany(h, 1) }
+
+// LeaveMany removes the entries that EnterMany has counted.
+func (t *Table) LeaveMany(h Holder, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.used--
-	t.held.Add(h, -1)
+	t.used -= n
+	t.held.Add(h, -n)
 }

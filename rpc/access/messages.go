@@ -11,6 +11,7 @@ var messages = []entry{
 	whole[v1.DeleteJobResponse](), whole[v1.DeleteManyResponse](), whole[v1.SealBatchResponse](),
 	whole[v1.ListPrerequisitesResponse](),                              // its handler redacts, because that depends on the request
 	whole[v1.SignalJobResponse](), whole[v1.ListCheckpointsResponse](), // refused for the jobs of others
+	whole[v1.WaitResultsResponse](), // its handler redacts, because a result does not name its user
 	part(exportJobsResponse),
 	part(listFailuresResponse),
 	part(getResponse), part(waitResponse), part(listResponse), part(whyResponse), part(watchJobResponse),

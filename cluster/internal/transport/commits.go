@@ -53,7 +53,7 @@ type follower struct {
 	hasReaders bool
 }
 
-// OutputCommitted reports a committed entry that added output to jobs. only: it has no other command.
+// OutputCommitted reports a committed entry that added output to jobs, or finished one. only: it has only output.
 // last: no entry follows immediately.
 func (t *Transport) OutputCommitted(index uint64, only, last bool) {
 	t.commits.output(index, only, last)
