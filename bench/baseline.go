@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -34,14 +35,26 @@ func baselineBinary(ctx context.Context, baseline, dir string) (string, error) {
 	return buildCommit(ctx, baseline, filepath.Join(dir, "baseline-"+filepath.Base(baseline)))
 }
 
-// buildCommit of this repository in dir, and give the path of the binary. The first time takes minutes.
-func buildCommit(ctx context.Context, commit, dir string) (binary string, err error) {
-	if err := os.Mkdir(dir, 0o700); err != nil {
+// checkoutOf returns the checkout whose bin directory contains the binary.
+func checkoutOf(binary string) (string, error) {
+	checkout := filepath.Dir(filepath.Dir(binary))
+	if _, err := os.Stat(filepath.Join(checkout, "sdk/python/fairlane")); err != nil {
+		return "", errors.New("its SDKs were not found; give --baseline a commit, or a binary in the bin directory of its checkout")
+	}
+	return checkout, nil
+}
+
+// buildCommit extracts a commit of this repository into sources and builds it, unless it has done
+// so before. It returns the path of the binary. The first build takes minutes.
+func buildCommit(ctx context.Context, commit, sources string) (binary string, err error) {
+	if sources, err = filepath.Abs(sources); err != nil {
 		return "", err
 	}
-	binary = filepath.Join(dir, "fairlane")
-	sources, archive := filepath.Join(dir, "sources"), filepath.Join(dir, "sources.tar")
-	if err := os.Mkdir(sources, 0o700); err != nil {
+	binary, archive := filepath.Join(sources, "bin", "fairlane"), sources+".tar"
+	if _, err := os.Stat(binary); err == nil {
+		return binary, nil
+	}
+	if err := os.MkdirAll(sources, 0o700); err != nil {
 		return "", err
 	}
 	for _, command := range []*exec.Cmd{
@@ -53,5 +66,5 @@ func buildCommit(ctx context.Context, commit, dir string) (binary string, err er
 			return "", fmt.Errorf("commit %s can't be built: %w: %s", commit, err, oneLine(string(out)))
 		}
 	}
-	return binary, os.RemoveAll(sources)
+	return binary, os.Remove(archive)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -32,12 +33,13 @@ const (
 
 // program is a load program with the servers that it needs.
 type program struct {
-	name    string
-	group   string
-	command []string
-	env     []string
-	source  string // a Go file that is built into the command
-	fsync   string // of its one Redis; empty: it uses Fairlane
+	name     string
+	group    string
+	command  []string
+	env      []string
+	source   string // a Go file that is built into the command
+	checkout string // in which source is built; empty: this one
+	fsync    string // of its one Redis; empty: it uses Fairlane
 }
 
 // The programs that use this checkout's SDKs.
@@ -104,11 +106,18 @@ func (p program) built(ctx context.Context, dir string) (program, error) {
 	if p.source == "" {
 		return p, nil
 	}
+	source, err := filepath.Abs(filepath.Join(loadDir, p.source))
+	if err != nil {
+		return p, err
+	}
+	if dir, err = os.MkdirTemp(dir, "load-"); err != nil {
+		return p, err
+	}
 	binary, err := filepath.Abs(filepath.Join(dir, "go-load"))
 	if err != nil {
 		return p, err
 	}
-	build := exec.CommandContext(ctx, "go", "-C", "..", "build", "-o", binary, filepath.Join("bench", loadDir, p.source))
+	build := exec.CommandContext(ctx, "go", "-C", cmp.Or(p.checkout, ".."), "build", "-trimpath", "-o", binary, source)
 	if out, err := build.CombinedOutput(); err != nil {
 		return p, fmt.Errorf("building %s: %w: %s", p.source, err, oneLine(string(out)))
 	}
@@ -122,11 +131,7 @@ func (p program) find(ctx context.Context, o options, dir string) (system, error
 	if err != nil {
 		return system{}, err
 	}
-	out, err := p.run(ctx, "", "", "version").Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		return system{}, fmt.Errorf("%s; README.md says what to install", errorLine(string(exit.Stderr)))
-	}
+	version, err := p.version(ctx)
 	if err != nil {
 		return system{}, err
 	}
@@ -142,7 +147,7 @@ func (p program) find(ctx context.Context, o options, dir string) (system, error
 	}
 	fills := map[string]time.Duration{} // by step: how long to fill, where length was too short
 	return system{
-		version: strings.TrimSpace(string(out)) + "; " + says,
+		version: version + "; " + says,
 		measure: func(ctx context.Context, s step, dir string, length time.Duration) (outcome, error) {
 			for try := 1; ; try++ {
 				fill := max(fills[s.name], length)
@@ -155,6 +160,15 @@ func (p program) find(ctx context.Context, o options, dir string) (system, error
 			}
 		},
 	}, nil
+}
+
+// version returns what the program measures, or an error that names the missing package.
+func (p program) version(ctx context.Context) (string, error) {
+	out, err := p.run(ctx, "", "", "version").Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return "", fmt.Errorf("%s; README.md says what to install", errorLine(string(exit.Stderr)))
+	}
+	return strings.TrimSpace(string(out)), err
 }
 
 // errorLine of what an interpreter says when it fails.

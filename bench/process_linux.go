@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -56,6 +57,19 @@ func cpuSeconds(pid int) (float64, error) {
 		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 	return float64(used.Nano()) / 1e9, nil
+}
+
+// reapedCPUSeconds returns the CPU time of the children that a process has waited for.
+func reapedCPUSeconds(pid int) (float64, error) {
+	const ticksPerSecond, cutimeIndex = 100, 13 // the index counts from the end of the command's name
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return 0, err
+	}
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	var userTicks, systemTicks float64
+	_, err = fmt.Sscan(strings.Join(fields[cutimeIndex:], " "), &userTicks, &systemTicks)
+	return (userTicks + systemTicks) / ticksPerSecond, err
 }
 
 // rssMB returns the resident set size of a process. Unlike residentMB, it is cheap enough to poll.

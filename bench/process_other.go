@@ -15,6 +15,8 @@ func runAs(*exec.Cmd, string, string, string) error { return nil }
 
 func cpuSeconds(int) (float64, error) { return 0, errNotHere }
 
+func reapedCPUSeconds(int) (float64, error) { return 0, errNotHere }
+
 func rssMB(int) (float64, error) { return 0, errNotHere }
 
 func residentMB(int) (float64, error) { return 0, errNotHere }

@@ -2,15 +2,10 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"sort"
 	"strings"
 	"time"
 
@@ -28,8 +23,6 @@ const (
 	// What River's own benchmark takes; the defaults, 100 ms and 1 s, are slower.
 	riverCooldown = 2 * time.Millisecond
 	riverPoll     = 20 * time.Millisecond
-	// postgresUser runs the server where this program runs as root, which PostgreSQL refuses.
-	postgresUser = "postgres"
 )
 
 // findRiver looks for a PostgreSQL server; apt-get install postgresql brings it.
@@ -55,19 +48,6 @@ func findRiver(ctx context.Context, _ options, _ string) (system, error) {
 	}, nil
 }
 
-// findPostgres on the PATH, or where Debian keeps it, the newest.
-func findPostgres() (string, error) {
-	if path, err := exec.LookPath("postgres"); err == nil {
-		return filepath.EvalSymlinks(path)
-	}
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
-	if len(found) == 0 {
-		return "", errors.New("PostgreSQL is not installed here")
-	}
-	sort.Strings(found)
-	return found[len(found)-1], nil
-}
-
 // riverQueue is one PostgreSQL server with River's tables.
 type riverQueue struct {
 	process *process
@@ -75,40 +55,17 @@ type riverQueue struct {
 }
 
 func startRiver(ctx context.Context, server, dir string) (_ *riverQueue, err error) {
-	addresses, err := freeAddresses(1)
+	postgres, url, err := startPostgres(ctx, server, dir)
 	if err != nil {
 		return nil, err
 	}
-	host, port, _ := net.SplitHostPort(addresses[0])
-	data := filepath.Join(dir, "data")
-	if err := os.Mkdir(data, 0o700); err != nil {
-		return nil, err
-	}
-	create := exec.CommandContext(ctx, filepath.Join(filepath.Dir(server), "initdb"), "--no-sync", "--auth", "trust", "--username", postgresUser, "--pgdata", data)
-	start := exec.Command(server, "-D", data, "-p", port, "-c", "listen_addresses="+host, "-c", "unix_socket_directories=",
-		"-c", "fsync=on", "-c", "synchronous_commit=on", "-c", "shared_buffers=256MB")
-	create.Dir, start.Dir = data, data
-	for _, command := range []*exec.Cmd{create, start} {
-		if err := runAs(command, postgresUser, dir, data); err != nil {
-			return nil, err
-		}
-	}
-	if out, err := create.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("initdb: %w: %s", err, oneLine(string(out)))
-	}
-	q := &riverQueue{}
+	q := &riverQueue{process: postgres}
 	defer func() {
 		if err != nil {
 			q.stop()
 		}
 	}()
-	if q.process, err = startProcess(filepath.Join(dir, "output"), start); err != nil {
-		return nil, err
-	}
-	if q.pool, err = pgxpool.New(ctx, fmt.Sprintf("postgres://%s@%s/postgres?pool_max_conns=%d", postgresUser, addresses[0], riverConnections)); err != nil {
-		return nil, err
-	}
-	if err := q.process.await(ctx, q.pool.Ping); err != nil {
+	if q.pool, err = pgxpool.New(ctx, fmt.Sprintf("%s?pool_max_conns=%d", url, riverConnections)); err != nil {
 		return nil, err
 	}
 	migrator, err := rivermigrate.New(riverpgxv5.New(q.pool), &rivermigrate.Config{Logger: noLog()})

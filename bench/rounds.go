@@ -35,9 +35,10 @@ type step struct {
 	payload            int            // bytes of each job; 0: payloadBytes
 	answers            int            // streamed concurrently, token by token
 	follower           bool           // the answers are read from a follower instead of the leader
+	result             resultLoad     // in groupResults
 
 	// Rows that get these figures; empty: none.
-	throughput, cpu, p50, p99, enqueue, memory, written, archive, restart, reload, peak, alone, beside string
+	throughput, cpu, clientCPU, p50, p99, enqueue, memory, written, archive, restart, reload, peak, alone, beside string
 
 	own    bool   // only Fairlane has it
 	slow   bool   // not with --quick
@@ -57,7 +58,7 @@ func (s step) llm() bool { return s.answers > 0 || s.payload > 0 || s.behind() }
 const slowRate = 20
 
 // steps in the order in which they are measured.
-var steps = []step{
+var steps = append([]step{
 	{name: "cycle 1+1", producers: 1, workers: 1, batch: 1, throughput: jobs1, cpu: cpu1},
 	{name: "cycle 16+16", producers: 16, workers: 16, batch: 1, throughput: jobs16, cpu: cpu16},
 	{name: "cycle 128+128", producers: 128, workers: 128, batch: 1, throughput: jobs128, cpu: cpu128},
@@ -99,7 +100,7 @@ var steps = []step{
 	{name: "typescript 16", group: groupTypeScript, workers: 16, throughput: typeScript16},
 	{name: "typescript 128", group: groupTypeScript, workers: 128, throughput: typeScript128},
 	{name: "typescript latency", group: groupTypeScript, workers: 16, rate: latencyRate, p50: typeScriptStart},
-}
+}, resultSteps...)
 
 func stepNames() string {
 	names := make([]string, len(steps))
@@ -116,6 +117,7 @@ const payloadBytes = 256
 type outcome struct {
 	perSecond    float64
 	cpu          float64 // of all servers: seconds per 1,000 jobs, or percent of one core if there are no jobs to count
+	clientCPU    float64 // of the load program: seconds per 1,000 jobs
 	p50MS, p99MS float64
 	enqueueMS    float64 // p50 of the enqueue, where p50MS is something else
 	memoryMB     float64 // of all servers
@@ -133,7 +135,7 @@ func (s step) figures(out outcome) map[string]float64 {
 	all := map[string]float64{
 		s.throughput: out.perSecond, s.cpu: out.cpu, s.p50: out.p50MS, s.p99: out.p99MS, s.enqueue: out.enqueueMS, s.memory: out.memoryMB,
 		s.written: out.writtenKB, s.archive: out.archiveS, s.restart: out.restartS, s.reload: out.reloadS,
-		s.peak: out.peakMB, s.alone: out.aloneMS, s.beside: out.p90MS,
+		s.peak: out.peakMB, s.alone: out.aloneMS, s.beside: out.p90MS, s.clientCPU: out.clientCPU,
 	}
 	delete(all, "")
 	return all
@@ -178,6 +180,8 @@ func (s step) suits(system, group string) bool {
 		return true
 	case s.own:
 		return false
+	case system == bullMQName:
+		return s.result.kind == kindPrompt
 	case system == redisName:
 		return s.answers > 0 || s.payload > 0
 	case s.answers > 0:
@@ -198,12 +202,14 @@ func (s step) extra() bool {
 	return s.group != groupQueues && s.group != groupReferences || s.name == "claim 10k" || s.name == "claim 1M" || s.fault != 0
 }
 
+// candidate is a system that may not be installed.
+type candidate struct {
+	name, group string
+	find        func(context.Context, options, string) (system, error)
+}
+
 // findSystems gives those that are asked for and installed here, and a sentence for each that is not.
 func findSystems(ctx context.Context, o options, dir string, progress io.Writer) (found []system, notes []string) {
-	type candidate struct {
-		name, group string
-		find        func(context.Context, options, string) (system, error)
-	}
 	candidates := []candidate{
 		{fairlaneWAL, groupQueues, fairlaneWith(storeWAL)},
 		{fairlaneBolt, groupQueues, fairlaneWith(storeBolt)},
@@ -225,7 +231,7 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 	for _, p := range o.programs() {
 		candidates = append(candidates, candidate{p.name, p.group, p.find})
 	}
-	for _, candidate := range candidates {
+	for _, candidate := range append(candidates, o.resultCandidates()...) {
 		asked := o.systems.MatchString(candidate.name) || slices.ContainsFunc(o.baselines, func(b string) bool { return baselineName(b) == candidate.name })
 		if !asked || !slices.ContainsFunc(steps, func(s step) bool { return s.suits(candidate.name, candidate.group) && o.wants(s) }) {
 			continue
@@ -247,7 +253,7 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 func plan(o options, systems []system) (all [][]*turn) {
 	for round := range o.rounds {
 		for _, s := range steps {
-			if !o.wants(s) || !o.aims && s.rounds > 0 && round >= s.rounds {
+			if s.group == groupResults || !o.wants(s) || !o.aims && s.rounds > 0 && round >= s.rounds {
 				continue
 			}
 			var turns []*turn
@@ -265,6 +271,22 @@ func plan(o options, systems []system) (all [][]*turn) {
 				all = append(all, []*turn{t})
 			}
 		}
+		for i := range systems {
+			all = append(all, planResults(o, systems[(i+round)%len(systems)], round)...)
+		}
+	}
+	return all
+}
+
+// planResults returns a system's "enqueue to result" measurements, which share its servers.
+func planResults(o options, of system, round int) (all [][]*turn) {
+	for _, s := range resultSteps {
+		if o.wants(s) && s.suits(of.name, of.group) {
+			all = append(all, []*turn{{system: of, step: s, round: round}})
+		}
+	}
+	if len(all) > 0 {
+		all[len(all)-1][0].closes = true
 	}
 	return all
 }
@@ -299,6 +321,7 @@ type turn struct {
 	system system
 	step   step
 	round  int
+	closes bool // the system is closed afterwards
 
 	out  outcome
 	err  error
@@ -309,6 +332,9 @@ type turn struct {
 func (t *turn) measure(ctx context.Context, o options, dir string) {
 	ctx, cancel := context.WithTimeout(ctx, caseLimit)
 	defer cancel()
+	if t.closes {
+		defer t.system.close()
+	}
 	if dir, t.err = os.MkdirTemp(dir, "run-"); t.err != nil {
 		return
 	}
@@ -366,7 +392,7 @@ func (o outcome) text(err error) string {
 		format string
 		value  float64
 	}{
-		{"%.0f/s", o.perSecond}, {"CPU %.3f", o.cpu}, {"p50 %.2f ms", o.p50MS}, {"p99 %.2f ms", o.p99MS},
+		{"%.0f/s", o.perSecond}, {"CPU %.3f", o.cpu}, {"client CPU %.3f", o.clientCPU}, {"p50 %.2f ms", o.p50MS}, {"p99 %.2f ms", o.p99MS},
 		{"p90 %.2f ms", o.p90MS}, {"p90 alone %.2f ms", o.aloneMS}, {"peak %.0f MB", o.peakMB},
 		{"enqueue p50 %.2f ms", o.enqueueMS}, {"%.0f MB", o.memoryMB}, {"%.0f kB written", o.writtenKB},
 		{"archive %.1f s", o.archiveS}, {"ready by the log %.1f s", o.restartS}, {"ready by the snapshot %.1f s", o.reloadS},

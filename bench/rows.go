@@ -13,6 +13,7 @@ const (
 	groupReferences = "references" // what the machine can do
 	groupPython     = "python"     // what a program gets
 	groupTypeScript = "typescript"
+	groupResults    = "results" // what a caller waits for
 )
 
 // replicatedPeers keep each job on three machines, as Fairlane does: its aims are ratios to the best of them.
@@ -27,6 +28,7 @@ var groups = []struct{ name, heading string }{
 	{groupReferences, "What the machine gave in the same run:"},
 	{groupPython, "Programs in Python:"},
 	{groupTypeScript, "Programs in TypeScript, with the Go SDK for reference:"},
+	{groupResults, "Enqueue to result. The peers run the TypeScript programs:"},
 }
 
 // The figures, by the names that --json and --only use.
@@ -135,7 +137,7 @@ type row struct {
 }
 
 // rows of the table, in its order.
-var rows = []row{
+var rows = append([]row{
 	{Name: jobs1, Title: "jobs/s, 1 producer + 1 worker", aim: 2},
 	{Name: jobs16, Title: "jobs/s, 16 + 16", aim: 2.5},
 	{Name: jobs128, Title: "jobs/s, 128 + 128", aim: 2.5},
@@ -211,6 +213,14 @@ var rows = []row{
 	{Name: typeScript16, Title: "jobs/s, 16 slots", group: groupTypeScript},
 	{Name: typeScript128, Title: "jobs/s, 128 slots", group: groupTypeScript},
 	{Name: typeScriptStart, Title: "enqueue to start p50, ms", decimals: 2, lower: true, group: groupTypeScript},
+}, resultRows...)
+
+// contenders returns the systems that the row's aim applies to, and their replicated peers.
+func (r row) contenders() (own, peers []string) {
+	if r.group == groupResults {
+		return resultSDKs, []string{restateName}
+	}
+	return []string{fairlaneWAL}, replicatedPeers
 }
 
 // met tells whether a median reaches the aim.
@@ -261,7 +271,8 @@ func (f figures) bestPeer(of row) (name string, median float64) {
 	if of.peer != "" {
 		measured = of.peer
 	}
-	for _, peer := range replicatedPeers {
+	_, peers := of.contenders()
+	for _, peer := range peers {
 		if value := f.median(peer, measured); value > 0 && (name == "" || of.met(value, median)) {
 			name, median = peer, value
 		}
@@ -280,8 +291,9 @@ func (f figures) ratio(system string, of row) (peer string, ratio float64) {
 
 // aimOf a row for one system in this run; 0: none. Only the default store has aims.
 func (f figures) aimOf(system string, of row) float64 {
+	own, _ := of.contenders()
 	switch _, best := f.bestPeer(of); {
-	case system != fairlaneWAL:
+	case !slices.Contains(own, system):
 		return 0
 	case of.absolute:
 		return of.aim

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -155,14 +156,15 @@ func (r *report) writeMedians(w io.Writer) error {
 	return err
 }
 
-// writeTable of some systems of a group. Only queues have aims.
+// writeTable of some systems of a group. Only queues and results have aims.
 func (r *report) writeTable(b *strings.Builder, systems []system, group string) {
 	header, line := "| what |", "|---|"
 	for _, s := range systems {
 		header += " " + s.name + " |"
 		line += "---|"
 	}
-	if group == groupQueues {
+	hasAims := group == groupQueues || group == groupResults
+	if hasAims {
 		header += " best replicated peer | ratio to it | aim | met |"
 		line += "---|---|---|---|"
 	}
@@ -175,7 +177,7 @@ func (r *report) writeTable(b *strings.Builder, systems []system, group string) 
 		for _, s := range systems {
 			fmt.Fprintf(b, " %s |", r.cell(s.name, of))
 		}
-		if group == groupQueues {
+		if hasAims {
 			peer, ratios := r.ratios(systems, of)
 			fmt.Fprintf(b, " %s | %s | %s | %s |", peer, ratios, of.aimText(), r.verdict(of))
 		}
@@ -223,16 +225,25 @@ func (r *report) ratios(systems []system, of row) (peer, text string) {
 	return peer, strings.Join(parts, ", ")
 }
 
-// verdict says whether the median of the default store reaches the aim.
+// verdict says whether the medians reach the aim. It names the systems if the aim applies to several.
 func (r *report) verdict(of row) string {
-	aim := r.figures.aimOf(fairlaneWAL, of)
-	switch {
-	case aim == 0 || len(r.figures[fairlaneWAL][of.Name]) == 0:
-		return "-"
-	case of.met(r.figures.median(fairlaneWAL, of.Name), aim):
-		return "yes"
+	var parts []string
+	own, _ := of.contenders()
+	for _, system := range own {
+		aim := r.figures.aimOf(system, of)
+		if aim == 0 || len(r.figures[system][of.Name]) == 0 {
+			continue
+		}
+		text := "no"
+		if of.met(r.figures.median(system, of.Name), aim) {
+			text = "yes"
+		}
+		if len(own) > 1 {
+			text = strings.TrimPrefix(system, "Fairlane ") + " " + text
+		}
+		parts = append(parts, text)
 	}
-	return "no"
+	return cmp.Or(strings.Join(parts, ", "), "-")
 }
 
 // number with commas between thousands.
