@@ -31,6 +31,7 @@ import { checkMiddleware, type Middleware } from "./middleware.js";
 import { checkNames, defined, flag } from "./options.js";
 import { Payloads } from "./payloads.js";
 import { repairMany } from "./repair.js";
+import { Results } from "./results.js";
 import { firstFailure, isFailure, oversized, type Added, type Outcome } from "./split.js";
 import { isKeyed, submit } from "./submit.js";
 import type { Store } from "./store.js";
@@ -125,6 +126,7 @@ export class Client implements AsyncDisposable {
   /** @internal */ readonly payloads: Payloads;
   /** @internal */ readonly middleware: readonly Middleware[];
   /** @internal */ readonly format = new Format(this);
+  /** @internal */ readonly results: Results | undefined;
   readonly queues: Queues;
   readonly schedules: Schedules;
   readonly limits: Limits;
@@ -157,8 +159,13 @@ export class Client implements AsyncDisposable {
     checkNames(options?.fake ? { ...options, fake: undefined } : options, optionNames);
     this.options = options = defined(options);
     this.log = logTo(options.logger);
-    const linkOptions = { ...options, ignoreEnvironment: options.fake !== undefined };
+    const linkOptions = {
+      ...options,
+      ignoreEnvironment: options.fake !== undefined,
+      hasFormat9: () => this.format.isKnownToBeSupported(),
+    };
     this.link = new Link(linkOptions, (message) => this.log("warn", `fairlane: ${message}`));
+    this.results = options.fake ? undefined : new Results(this.link);
     this.payloads = new Payloads(options.codec, options.store);
     this.middleware = checkMiddleware(options.middleware);
     this.warn = warnOnceTo((...line) => this.log(...line));

@@ -1,5 +1,5 @@
 import { FairlaneError, fromBody, isKeyRefusal, reasonOf, unknownOutcome } from "./errors.js";
-import { maxBytes, maxJobs, requestBytes, type Added } from "./split.js";
+import { maxBytes, maxJobs, maxRequestBytes, type Added } from "./split.js";
 import { onAbort } from "./time.js";
 import type { Json } from "./wire.js";
 
@@ -83,7 +83,7 @@ export class Coalescer {
       bytes = 0;
     for (const { job } of this.queue) {
       if (count === maxJobs || (job["idempotencyKey"] !== undefined) !== keyed) break;
-      const own = requestBytes(job);
+      const own = maxRequestBytes(job);
       if (count > 0 && bytes + own > maxBytes) break;
       bytes += own;
       count++;

@@ -1,6 +1,7 @@
 import type { Client } from "./client.js";
 import { FairlaneError } from "./errors.js";
 import type { Cancel } from "./job.js";
+import { fallbackMs } from "./link.js";
 import { orAbort, sleep } from "./time.js";
 
 /** pipelineFormat is the format version that introduced repairs, chains, callbacks and checkpoints. */
@@ -14,6 +15,7 @@ const formingTries = 25,
 export class Format {
   private supported = false;
   private reading: Promise<boolean> | undefined;
+  private checkedAt = -Infinity;
 
   constructor(private readonly client: Client) {}
 
@@ -30,14 +32,23 @@ export class Format {
     throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109" });
   }
 
-  private async read(): Promise<boolean> {
+  /** isKnownToBeSupported does not wait. It finds out in the background, for later calls. */
+  isKnownToBeSupported(): boolean {
+    if (!this.supported && performance.now() - this.checkedAt >= fallbackMs) {
+      this.checkedAt = performance.now();
+      this.read(1).catch(() => {});
+    }
+    return this.supported;
+  }
+
+  private async read(maxTries = formingTries): Promise<boolean> {
     for (let tries = 1; ; tries++) {
       const { rules = 0, clusterRules = 0 } = await this.client.read<Record<string, number>>(
         "ClusterService/Status",
         {},
       );
       this.supported = clusterRules >= pipelineFormat;
-      if (this.supported || rules < pipelineFormat || tries === formingTries) return this.supported;
+      if (this.supported || rules < pipelineFormat || tries === maxTries) return this.supported;
       await sleep(formingPauseMs, this.client.link.closed);
     }
   }

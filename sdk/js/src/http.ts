@@ -124,6 +124,26 @@ function uploadOnConsent(request: ClientRequest, body: Call["body"]): void {
   request.flushHeaders();
 }
 
+/** readAll uses events, which cost much less than an async iterator. */
+function readAll(res: IncomingMessage): Promise<Buffer> {
+  return new Promise((resolve, reject) => {
+    const parts: Buffer[] = [];
+    let bytes = 0;
+    const closed = () => res.readableEnded || reject(res.errored ?? new Error("the response is incomplete"));
+    if (res.destroyed) closed();
+    res.on("error", reject).on("close", closed);
+    res.on("end", () => resolve(parts.length === 1 ? parts[0]! : Buffer.concat(parts)));
+    res.on("data", (part: Buffer) => {
+      parts.push(part);
+      try {
+        checkSize((bytes += part.length));
+      } catch (error) {
+        res.destroy(error as Error);
+      }
+    });
+  });
+}
+
 function reply(res: IncomingMessage): Reply {
   const status = res.statusCode ?? 0;
   return {
@@ -131,15 +151,8 @@ function reply(res: IncomingMessage): Reply {
     ok: status >= 200 && status < 300,
     headers: { get: (name) => (res.headers[name] as string | undefined) ?? null },
     bounded: true,
-    text: async () => {
-      const parts: Buffer[] = [];
-      let bytes = 0;
-      for await (const part of res as AsyncIterable<Buffer>) {
-        checkSize((bytes += part.length));
-        parts.push(part);
-      }
-      return Buffer.concat(parts).toString();
-    },
+    bytes: () => readAll(res),
+    text: () => readAll(res).then(String),
     get body() {
       const { Readable } = builtins!.getBuiltinModule!("node:stream");
       return Readable.toWeb(res) as ReadableStream<Uint8Array<ArrayBuffer>>;

@@ -60,7 +60,8 @@ export class Job<R = unknown> {
    */
   async wait(o: Cancel = {}): Promise<R> {
     checkContext(this.client.warn, o, "read");
-    const job = await this.final(o),
+    const job =
+        (this.client.results && (await this.client.results.wait(this.id, o.signal))) ?? (await this.final(o)),
       state = stateOf(job["state"]);
     if (state !== "succeeded") throw new JobError(this.id, state, (job["error"] as string | undefined) ?? "");
     if (job["redacted"]) {

@@ -254,5 +254,6 @@ export function checkText(text: string, field: string): void {
 
 /** utf8Length returns the size of a text in bytes. */
 export function utf8Length(text: string): number {
+  if (typeof Buffer === "function") return Buffer.byteLength(text);
   return /[\u0080-\uffff]/.test(text) ? new TextEncoder().encode(text).length : text.length;
 }

@@ -1,4 +1,5 @@
 import type { SecureClientSessionOptions } from "node:http2";
+import { toBinary } from "./binary.js";
 import { connectSocket, Resolver } from "./dial.js";
 import { endpoints, Nodes, socketPath } from "./endpoints.js";
 import { FairlaneError, invalid, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
@@ -8,7 +9,7 @@ import { Key } from "./key.js";
 import { Certificates, tlsOfEnvironment, type Fetch, type Loaded, type TLS } from "./node.js";
 import { variable } from "./settings.js";
 import { jitter, onAbort, sleep, span } from "./time.js";
-import { Failure, messages, timeout, unary, type Json } from "./wire.js";
+import { Failure, messages, timeout, unary, type Binary, type Json } from "./wire.js";
 
 export interface LinkOptions {
   endpoints?: string[] | string;
@@ -19,6 +20,8 @@ export interface LinkOptions {
   firstContactMs?: number;
   /** @internal */
   ignoreEnvironment?: boolean;
+  /** @internal hasFormat9 reports whether every node is known to have that format version. */
+  hasFormat9?: () => boolean;
 }
 
 /**
@@ -36,6 +39,8 @@ const pauseFirst = 25,
 const silenceMs = 45_000;
 /** settledMs is how long a stream must live for the next one to be opened without a pause. */
 export const settledMs = pauseMost;
+/** fallbackMs is how long the older form of a request is used after a node or a proxy has rejected the newer one. */
+export const fallbackMs = 60_000;
 /** goodbyeMs is how long closing a client waits for its session to end. */
 const goodbyeMs = 1000;
 
@@ -62,6 +67,11 @@ export interface CallOptions {
   harmless?: boolean;
   /** apart: the call is urgent, or waits on the server, and does not count for maxCalls. */
   apart?: boolean;
+  /**
+   * replacesStream: the call is a long poll that a proxy can time out. It throws the Failure if a stream could
+   * work instead, which needs no leader and has another path.
+   */
+  replacesStream?: boolean;
   attempts?: Attempts;
   /** failed is told of each attempt that was not answered. */
   failed?: (error: FairlaneError) => void;
@@ -83,6 +93,9 @@ export class Link {
   private lastFailure: FairlaneError | undefined;
   private readonly firstContactMs: number;
   private readonly mayBeMock: boolean;
+  /** binaryFrom is the time from which requests can be protobuf. An application's fetch always gets JSON. */
+  private binaryFrom: number;
+  private readonly hasFormat9: () => boolean;
   private readonly room = new Room(maxCalls);
   private readonly resolver = new Resolver();
 
@@ -97,6 +110,8 @@ export class Link {
       throw invalid("endpoint", "a Unix socket", "fetch cannot connect to one, so use host:port");
     this.fetch = own ?? o.fetch ?? ((...args) => globalThis.fetch(...args));
     this.mayBeMock = o.fetch !== undefined;
+    this.binaryFrom = own ? 0 : Infinity;
+    this.hasFormat9 = o.hasFormat9 ?? (() => false);
     this.key = new Key(o, key, env);
     this.firstContactMs = o.firstContactMs ?? 1500;
     this.failover = new Failover(this);
@@ -163,7 +178,10 @@ export class Link {
       const untrack = uncountedOnRetry.includes(method)
         ? undefined
         : this.failover.track(url, () => limit.abort(failedOver));
+      let binary: Binary | undefined;
       try {
+        const request = build() as Json;
+        if (began >= this.binaryFrom) binary = toBinary(method, request, this.hasFormat9);
         const target = {
           fetch: this.fetch,
           url,
@@ -172,7 +190,7 @@ export class Link {
           leader: (at: string) => this.nodes.leads(at),
           mayBeMock: this.mayBeMock,
         };
-        const answer = await unary(target, method, JSON.stringify(build()));
+        const answer = await unary(target, method, binary ?? JSON.stringify(request));
         this.met = true;
         this.lastFailure = undefined;
         return answer as T;
@@ -182,6 +200,17 @@ export class Link {
         if (error.verdict === "unknown" && (this.met || !error.mismatch)) attempts.unknown = true;
         if (error.error.reason !== "NO_ANSWER") this.met = true;
         this.check(o, attempts, error.error);
+        const { reason } = error.error;
+        // A proxy may accept or understand only JSON.
+        if (binary && (error.mismatch || reason === "MALFORMED" || reason === "")) {
+          this.binaryFrom = performance.now() + fallbackMs;
+          continue;
+        }
+        if (o.replacesStream) {
+          if (error.mismatch || reason === "NO_LEADER") throw error;
+          this.noteHeld(error, began, limit.signal);
+          if (performance.now() - began >= settledMs) pace.reset();
+        }
         if (error.verdict === "final") {
           if (await this.key.renewed(error.error, key)) continue;
           throw this.refused(error.error, attempts, o);
@@ -198,6 +227,12 @@ export class Link {
       }
       await pace.wait(o.signal, this.closed);
     }
+  }
+
+  /** noteHeld counts an idle request that a proxy's timeout has ended as contact: its address is not wrong. */
+  private noteHeld(failure: Failure, began: number, own: AbortSignal): void {
+    const held = performance.now() - began >= this.firstContactMs && !own.aborted;
+    if (held && failure.verdict === "unknown" && !failure.mismatch) this.met = true;
   }
 
   /** check throws when nobody wants the answer any more. */
@@ -273,9 +308,7 @@ export class Link {
           if (!error.error.reason.startsWith("UNKNOWN_") || !o.confirm) throw error.error;
           await o.confirm();
         }
-        // An idle stream that a proxy's timeout ends is no sign of a wrong address.
-        const held = performance.now() - began >= this.firstContactMs && !silence.signal.aborted;
-        if (held && error.verdict === "unknown" && !error.mismatch) this.met = true;
+        this.noteHeld(error, began, silence.signal);
         pace.failed(error, url);
         if (pace.hopeless(this.met, began, this.firstContactMs)) throw error.error;
       } finally {

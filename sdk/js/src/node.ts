@@ -6,6 +6,8 @@ export type Reply = Pick<Response, "ok" | "status" | "text" | "body"> & {
   readonly headers: Pick<Headers, "get">;
   /** bounded: text() rejects a body that is too large. */
   readonly bounded?: boolean;
+  /** bytes is needed only for requests in protobuf. */
+  bytes?(): Promise<Uint8Array>;
 };
 export interface Call {
   method: "POST";

@@ -33,6 +33,14 @@ export const maxBytes = 1_000_000;
 /** requestBytes is what a job adds to the body of a request. */
 export const requestBytes = (job: Json): number => utf8Length(JSON.stringify(job)) + ",".length;
 
+/** maxRequestBytes is at least requestBytes, and does not read a large payload. */
+export function maxRequestBytes(job: Json): number {
+  const { json = "", data = "" } = job as { json?: string; data?: string };
+  if (json.length + data.length < 4096) return requestBytes(job);
+  // A character of JSON takes at most three bytes, even when it is escaped again.
+  return requestBytes({ ...job, json: "", data: "" }) + 3 * json.length + data.length;
+}
+
 /** callbackOf returns the message of a job's callback; see submit.ts. */
 export const callbackOf = (job: Json): Json | undefined => job["onFinish"] as Json | undefined;
 
@@ -46,6 +54,7 @@ export function payloadBytes(job: Json): number {
 /** oversized returns the error for arguments beyond the limit, with a remedy that the cluster cannot know. */
 export function oversized(job: Json): FairlaneError | undefined {
   if (callbackOf(job)) return beyondOneRequest([job], "one");
+  if (typeof job["json"] === "string" && 3 * job["json"].length <= maxPayloadBytes) return undefined;
   const size = payloadBytes(job);
   if (size <= maxPayloadBytes) return undefined;
   const field = job["json"] === undefined ? "data" : "json";

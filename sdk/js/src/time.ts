@@ -1,3 +1,14 @@
+import { builtins } from "./settings.js";
+
+// Not the global function, which fake timers stop.
+const immediate = builtins?.getBuiltinModule?.("node:timers")?.setImmediate;
+
+/** afterTurn calls f after the I/O of this turn of the event loop or, outside Node, in a microtask. */
+export function afterTurn(f: () => void): void {
+  if (immediate) immediate(f);
+  else void Promise.resolve().then(f);
+}
+
 interface Listening {
   callbacks: Set<() => void>;
   listener: () => void;

@@ -113,17 +113,29 @@ const required: Record<string, string> = {
   "WorkerService/Register": "session",
 };
 
+/** Binary is a request in protobuf, with the decoder of its response. Errors are always JSON. */
+export interface Binary {
+  bytes: Uint8Array<ArrayBuffer>;
+  decode: (response: Uint8Array) => Json;
+}
+
+const binaryType = "application/proto";
+
 /** unary makes one attempt of a call with one answer. It throws a Failure. */
-export async function unary(t: Target, method: string, body: string): Promise<Json> {
-  const res = await send(t, method, "application/json", body);
-  let text: string;
+export async function unary(t: Target, method: string, body: string | Binary): Promise<Json> {
+  const isJSON = typeof body === "string",
+    res = await send(t, method, isJSON ? "application/json" : binaryType, isJSON ? body : body.bytes);
+  let text = "",
+    answer: Json | undefined;
   try {
-    text = await bodyOf(res);
+    if (!isJSON && res.ok && res.headers.get("content-type")?.startsWith(binaryType))
+      answer = body.decode(await res.bytes!());
+    else text = await bodyOf(res);
   } catch (error) {
     throw noAnswer(t.url, error);
   }
-  const answer = res.ok ? parseObject(text) : undefined,
-    field = t.mayBeMock && method === "JobService/OpenSession" ? undefined : required[method];
+  if (res.ok) answer ??= parseObject(text);
+  const field = t.mayBeMock && method === "JobService/OpenSession" ? undefined : required[method];
   if (answer && (!field || field in answer)) return answer;
   throw refusal(t.url, res, text);
 }

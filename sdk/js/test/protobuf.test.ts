@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { Client } from "../src/index.js";
 import { startCluster } from "../src/testing.js";
 import { Worker, type Run } from "../src/worker/index.js";
-import { decode, Message, Writer } from "../src/worker/protobuf.js";
+import { decode, Message, Writer } from "../src/protobuf.js";
 import { signal } from "./cluster.js";
 
 const inner = new Message({ text: [2, "string"] });

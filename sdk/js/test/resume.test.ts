@@ -217,7 +217,7 @@ test("a job with many steps and children resumes with few requests", async (t) =
     SaveCheckpoints: 14, // a confirmation, ten steps, and three requests for two waits
     EnqueueChildren: 2,
     ListCheckpoints: 2,
-    ListPrerequisites: 2,
+    ListPrerequisites: 1, // the response to the wait has the other children
   });
 });
 

@@ -196,7 +196,7 @@ test("idle streams outlast the timeout of a proxy", async (t) => {
     enough = signal();
   const proxy = tunnel(node).on("connection", (socket: net.Socket) =>
     socket.on("data", (data: Buffer) => {
-      const method = /Service\/(Watch\w+|StreamOutput) /.exec(data.toString())?.[1];
+      const method = /Service\/(Watch\w+|WaitResults|StreamOutput) /.exec(data.toString())?.[1];
       if (!method) return;
       socket.setTimeout(200, () => {
         socket.destroy();

@@ -9,6 +9,8 @@ import { sleep } from "../time.js";
 import { within } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
+import { Relay } from "./relay.js";
+import { SessionCache } from "./resume/cache.js";
 import { reportBusy, type Backend } from "./resume/claim.js";
 import { Running } from "./run.js";
 import { jobOf } from "./work.js";
@@ -28,6 +30,9 @@ export class Attempts {
   /** slow has the attempts that have ended since takeRecent, and can have blocked the loop. */
   private slow: Running[] = [];
   private done: { fence: string; outcome: Outcome }[] = [];
+  readonly relay = new Relay((m) => this.o.send(m));
+  private canRelay = false;
+  private cache = new SessionCache("");
 
   constructor(
     private readonly o: {
@@ -53,22 +58,25 @@ export class Attempts {
    * start begins the jobs in order. Each waits until the previous one has returned or awaits I/O, so that
    * the outcome of a handler that blocks the loop is reported before the next one blocks it.
    */
-  start(all: readonly Assigned[], session: string): void {
-    const [first, ...rest] = all.map((assigned) => this.prepare(assigned, session));
+  start(all: readonly Assigned[], session: string, canRelay = false): void {
+    // An application that supplies a fetch expects these requests to pass through it.
+    this.canRelay = canRelay && !this.o.client.options.fetch;
+    if (this.cache.session !== session) this.cache = new SessionCache(session);
+    const [first, ...rest] = all.map((assigned) => this.prepare(assigned, this.cache));
     for (const begin of rest) setImmediate(begin);
     first?.();
   }
 
   /** prepare returns the function that begins the attempt, which can already be told to stop. */
-  private prepare({ fence, job, lane, timed, leaseMs }: Assigned, session: string): () => void {
+  private prepare({ fence, job, lane, timed, leaseMs }: Assigned, cache: SessionCache): () => void {
     const { send, log } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data, intervalMs) => send({ t: "write", fence, data, intervalMs }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       results: (query) => readResults(this.reader, running.run.id, query, running.halted()),
-      backend: () => this.backend(session, fence, leaseMs),
+      backend: () => this.backend(cache, fence, leaseMs),
       busy: (busyMs) =>
-        void reportBusy(this.backend(session, fence, leaseMs), { job: running.run.id, fence, busyMs }, log),
+        void reportBusy(this.backend(cache, fence, leaseMs), { job: running.run.id, fence, busyMs }, log),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
     });
     this.running.set(fence, running);
@@ -85,22 +93,24 @@ export class Attempts {
     };
   }
 
-  private backend(session: string, fence: string, leaseMs: number): Backend {
+  private backend(cache: SessionCache, fence: string, leaseMs: number): Backend {
     const { link, payloads, middleware } = this.o.client;
     return {
-      session,
+      session: cache.session,
+      cache,
       leaseMs,
       payloads,
       middleware,
       // With `failed`, a client that has not reached a node yet keeps trying too.
-      call: (method, request, signal) =>
-        link.call(method, () => request, {
+      call: async (method, request, signal) =>
+        (this.canRelay && (await this.relay.call(method, request, signal))) ||
+        (await link.call(method, () => request, {
           signal,
           harmless: true,
           failed: () => {},
           apart: "waitMs" in request,
           limitMs: attemptMs + Number(request["waitMs"] ?? 0),
-        }),
+        })),
       stop: (status) => this.o.send({ t: "status", fence, status }),
       drain: this.o.drain,
       setRemaining: (ms) => this.o.send({ t: "remaining", fence, ms }),
@@ -139,6 +149,9 @@ export class Attempts {
       outcome.sequence = running.state.saves.sequence;
       outcome.steps = running.state.saves.grants.report();
     }
+    if (running.runsAgain(outcome))
+      running.state?.backend.cache?.keep(id, running.state.children.finished.jobs);
+    else this.cache.take(id);
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });
@@ -161,6 +174,7 @@ export class Attempts {
   }
 
   private report(): void {
+    this.relay.flush(); // an outcome must not overtake a save
     if (this.done.length) this.o.send({ t: "done", all: this.done });
     this.done = [];
   }

@@ -2,6 +2,7 @@ import { fromBody, judge, reasonOf, workerEnd, type ErrorBody } from "../errors.
 import { attemptMs, Pace, settledMs, type Attempts, type Link } from "../link.js";
 import { jitter, orAbort, sleep, span } from "../time.js";
 import { Failure, type Json } from "../wire.js";
+import type { Relayed } from "./messages.js";
 import { prober } from "./reachability.js";
 import { Broken, late, WorkStream } from "./stream.js";
 
@@ -61,6 +62,18 @@ export class Calls {
 
   get streaming(): boolean {
     return !this.alone;
+  }
+
+  get canRelay(): boolean {
+    return this.stream?.resumeCalls ?? false;
+  }
+
+  /** relay makes one attempt on the stream, and returns its WorkAnswer, if any. */
+  async relay({ kind, request: { session, ...request } }: Relayed): Promise<Json | undefined> {
+    if (!this.stream?.resumeCalls || session !== this.session) return undefined;
+    return await this.stream
+      .ask(kind, request, { waits: false, urgent: false })
+      .answer.catch(() => undefined);
   }
 
   /** run keeps a stream until the session ends. */

@@ -378,7 +378,9 @@ export class Worker {
   private take(m: Exclude<ToMain, { t: "end" }>, attempts: Attempts): void {
     switch (m.t) {
       case "run":
-        return attempts.start(m.all, m.session);
+        return attempts.start(m.all, m.session, m.canRelay);
+      case "relayed":
+        return attempts.relay.accept(m.all);
       case "stop":
         return attempts.stop(m.fence, m.reason);
       case "outage":

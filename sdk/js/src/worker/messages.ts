@@ -78,7 +78,21 @@ export interface Assigned {
 /** Status is what the cluster has told the main thread about a claim, or DRAINING to release it between steps. */
 export type Status = "LOST" | "CANCELLED" | "DRAINING";
 
+/** Relayed is a request of the main thread for the worker's stream. */
+export interface Relayed {
+  id: number;
+  kind: "save" | "children";
+  request: Json;
+}
+
+/** RelayedAnswer has no WorkAnswer if the stream could not carry the request, or ended before the response. */
+export interface RelayedAnswer {
+  id: number;
+  answer: Json | undefined;
+}
+
 export type ToThread =
+  | { t: "relay"; all: Relayed[] }
   | { t: "done"; all: { fence: string; outcome: Outcome }[] }
   | { t: "write"; fence: string; data: Uint8Array; intervalMs: number | undefined }
   | { t: "progress"; fence: string; fraction: number; message: string }
@@ -88,7 +102,8 @@ export type ToThread =
   | { t: "drain" };
 
 export type ToMain =
-  | { t: "run"; session: string; all: Assigned[] }
+  | { t: "run"; session: string; all: Assigned[]; canRelay: boolean }
+  | { t: "relayed"; all: RelayedAnswer[] }
   | { t: "stop"; fence: string; reason: Stop }
   /** outage: the handler should stop because the lease may soon expire, but the claim is not lost. */
   | { t: "outage"; fence: string }

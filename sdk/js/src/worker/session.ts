@@ -14,7 +14,17 @@ import { Calls } from "./calls.js";
 import { Claims, timedOut, type Claim, type HeartbeatAnswer } from "./claims.js";
 import { IdleWatch } from "./idle.js";
 import { outageLine, rejectionLine, timeoutLine } from "./lines.js";
-import type { Assigned, ClaimedJob, Config, Outcome, Status, ToMain, WorkerEvent } from "./messages.js";
+import type {
+  Assigned,
+  ClaimedJob,
+  Config,
+  Outcome,
+  Relayed,
+  RelayedAnswer,
+  Status,
+  ToMain,
+  WorkerEvent,
+} from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
 import type { Registered } from "./register.js";
@@ -76,6 +86,7 @@ export class WorkerSession {
   private paused = false;
   private idle: (() => void)[] = [];
   private readonly assigned: Assigned[] = [];
+  private readonly relayed: RelayedAnswer[] = [];
   private watching: AbortController | undefined;
   private readonly idleWatch: IdleWatch;
   /** exiting aborts when the worker has been idle for exitWhenIdleMs. */
@@ -171,6 +182,13 @@ export class WorkerSession {
 
   done(fence: string, outcome: Outcome): void {
     this.claims.held.get(fence)?.done?.(outcome);
+  }
+
+  /** relay passes the answers of one response to the main thread in one message. */
+  async relay(call: Relayed): Promise<void> {
+    const answer = await this.calls.relay(call);
+    if (this.relayed.push({ id: call.id, answer }) === 1)
+      process.nextTick(() => this.tell({ t: "relayed", all: this.relayed.splice(0) }));
   }
 
   write(fence: string, data: Uint8Array, intervalMs: number | undefined): void {
@@ -432,7 +450,12 @@ export class WorkerSession {
 
   private readonly sendAssigned = (): void => {
     if (this.assigned.length)
-      this.tell({ t: "run", session: this.book.session, all: this.assigned.splice(0) });
+      this.tell({
+        t: "run",
+        session: this.book.session,
+        all: this.assigned.splice(0),
+        canRelay: this.calls.canRelay,
+      });
   };
 
   /** saveCost keeps the cost of an attempt that is about to be released. It is best effort. */

@@ -3,9 +3,9 @@ import { FairlaneError } from "../errors.js";
 import { failedOver } from "../failover.js";
 import { attemptMs, type Link } from "../link.js";
 import { Live } from "../live.js";
+import { decode, Writer } from "../protobuf.js";
 import { onAbort } from "../time.js";
 import { Failure, Frames, fromConnect, headers, noAnswer, type ConnectError, type Json } from "../wire.js";
-import { decode, Writer } from "./protobuf.js";
 import { workRequest, workResponse } from "./work.js";
 
 /** Broken is given to a call whose stream ended before its answer. */
@@ -42,6 +42,8 @@ export class WorkStream {
   readonly ended: Promise<Failure>;
   /** began when it stood. */
   readonly began = performance.now();
+  /** resumeCalls is true if the node accepts saves and children on the stream. */
+  resumeCalls = false;
   private last = 0;
   private readonly open = new Live<number, Open>();
   private queue: Open[] = [];
@@ -131,6 +133,7 @@ export class WorkStream {
           if (message["heartbeatNow"]) o.news();
           if (!stands) {
             stands = true;
+            work.resumeCalls = message["resumeCalls"] === true;
             clearTimeout(timer);
             resolve(work);
           }

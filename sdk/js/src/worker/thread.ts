@@ -25,6 +25,8 @@ port.on("message", (m: ToThread) => {
   if (m.t === "drain") drain.abort(new Error("the worker is draining"));
   else if (m.t === "done") {
     for (const one of m.all) session?.done(one.fence, one.outcome);
+  } else if (m.t === "relay") {
+    for (const one of m.all) void session?.relay(one);
   } else if (m.t === "write") session?.write(m.fence, m.data, m.intervalMs);
   else if (m.t === "status") session?.status(m.fence, m.status);
   else if (m.t === "remaining") session?.setRemaining(m.fence, m.ms);

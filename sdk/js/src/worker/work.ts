@@ -1,16 +1,49 @@
+import { errorBody, newJob, onTimeouts, traceContext } from "../binary.js";
+import { decode, entry, enumOf, Message } from "../protobuf.js";
 import type { Json } from "../wire.js";
 import type { ClaimedJob } from "./messages.js";
-import { decode, Message, type Type } from "./protobuf.js";
 
 // The messages of WorkerService.Work, from proto/fairlane/v1. The stream is binary because encoding each
 // job as JSON would double the leader's CPU time for it.
 
-const entry = (value: Type): Message => new Message({ key: [1, "string"], value: [2, value] });
-const statuses = ["UNSPECIFIED", "OK", "LOST", "CANCELLED"].map((name) => "CLAIM_STATUS_" + name);
-const onTimeouts = ["UNSPECIFIED", "RETRY", "FAIL"].map((name) => "ON_TIMEOUT_" + name);
-const emptyReasons = ["UNSPECIFIED", "NOTHING", "AT_CAPACITY", "DRAINING"].map(
-  (name) => "EMPTY_REASON_" + name,
-);
+const statuses = enumOf("CLAIM_STATUS", "OK", "LOST", "CANCELLED");
+const emptyReasons = enumOf("EMPTY_REASON", "NOTHING", "AT_CAPACITY", "DRAINING");
+
+const newCheckpoint = new Message({
+  type: [1, enumOf("CHECKPOINT_TYPE", "STEP", "CURSOR", "CHILD", "SIGNAL", "ERROR")],
+  name: [2, "string"],
+  value: [3, "bytes"],
+  durationMs: [4, "int64"],
+  after: [5, "uint64"],
+  parent: [6, "string"],
+  output: [7, "bytes"],
+  idleMs: [8, "int64"],
+});
+const newWait = new Message({
+  name: [1, "string"],
+  timeoutMs: [2, "int64"],
+  children: [3, "uint64", "list"],
+  after: [4, "uint64"],
+  parent: [5, "string"],
+  idleMs: [6, "int64"],
+});
+const newChild = new Message({ name: [1, "string"], job: [2, newJob], hasPriority: [3, "bool"] });
+/** A request with another field is a unary RPC. Those are rare, and one with busyMs can outlive the stream. */
+export const resumeRequests = {
+  save: new Message({
+    session: [1, "uint64"],
+    fence: [2, "uint64"],
+    sequence: [3, "uint64"],
+    checkpoints: [4, newCheckpoint, "list"],
+    cost: [5, "int64"],
+    startsStep: [6, "bool"],
+    replay: [7, "bool"],
+    waits: [8, newWait, "list"],
+    steps: [13, new Message({ paid: [1, "int32"], running: [2, "int32"], waiting: [3, "int32"] })],
+    awaitChildren: [14, "bool"],
+  }),
+  children: new Message({ session: [1, "uint64"], fence: [2, "uint64"], children: [3, newChild, "list"] }),
+};
 
 const finishRequest = new Message({
   fence: [2, "uint64"],
@@ -53,6 +86,8 @@ const workCall = new Message({
   release: [4, new Message({ fences: [2, "uint64", "list"], number: [3, "uint64"] })],
   heartbeat: [5, new Message({ fences: [2, "uint64", "list"], resumable: [3, "bool"] })],
   output: [6, new Message({ parts: [2, outputPart, "list"] })],
+  save: [7, resumeRequests.save],
+  children: [8, resumeRequests.children],
 });
 export const workRequest = new Message({
   session: [1, "uint64"],
@@ -62,11 +97,34 @@ export const workRequest = new Message({
   keepAlive: [5, "bool"],
 });
 
-const errorBody = new Message({
-  code: [1, "string"],
-  reason: [2, "string"],
-  message: [3, "string"],
-  metadata: [4, entry("string"), "map"],
+const waitStatus = new Message({
+  number: [1, "uint64"],
+  order: [2, "uint64"],
+  after: [3, "uint64"],
+  remainingMs: [5, "int64"],
+  holdMs: [6, "int64"],
+});
+const succeededChild = new Message({
+  id: [1, "uint64"],
+  kind: [2, "string"],
+  queue: [3, "string"],
+  state: [6, enumOf("JOB_STATE", "SCHEDULED", "PENDING", "RUNNING", "SUCCEEDED")],
+  result: [20, "base64"],
+  error: [21, "string"],
+  labels: [22, entry("string"), "map"],
+  redacted: [34, "bool"],
+  origin: [44, "uint64"],
+});
+const saveResponse = new Message({
+  cancelled: [1, "bool"],
+  replay: [3, "bool"],
+  orders: [4, "uint64", "list"],
+  waits: [5, waitStatus, "list"],
+  renewed: [6, "bool"],
+  warning: [8, "string"],
+  release: [9, "bool"],
+  grant: [10, new Message({ revision: [1, "uint64"], steps: [2, "int32"], remainingRunMs: [3, "int64"] })],
+  children: [11, succeededChild, "list"],
 });
 const claim = new Message({
   fence: [1, "uint64"],
@@ -87,11 +145,17 @@ const workAnswer = new Message({
   ],
   output: [6, new Message({ statuses: [1, outputStatus, "list"] })],
   error: [7, errorBody],
+  save: [8, saveResponse],
+  children: [
+    9,
+    new Message({ ids: [1, "uint64", "list"], error: [2, errorBody], unfinished: [3, "uint64"] }),
+  ],
 });
 export const workResponse = new Message({
   leaderUrl: [1, "string"],
   answers: [2, workAnswer, "list"],
   heartbeatNow: [3, "bool"],
+  resumeCalls: [4, "bool"],
 });
 
 /** job has the fields that a Run or the log shows. */
@@ -124,7 +188,7 @@ const job = new Message({
       batch: [12, "uint64"],
     }),
   ],
-  trace: [41, new Message({ traceparent: [1, "string"], tracestate: [2, "string"] })],
+  trace: [41, traceContext],
   prerequisites: [
     43,
     new Message({

@@ -154,6 +154,7 @@ const r825fa3e3: Difference[] = [
     ["lost.size, 3", "lost.size, 4"],
     ["SaveCheckpoints: 11", "SaveCheckpoints: 14"],
     ["ListCheckpoints: 3", "ListCheckpoints: 2"],
+    ["ListPrerequisites: 2", "ListPrerequisites: 1"],
   ),
   {
     file: "resume-handlers.ts",
@@ -178,13 +179,29 @@ const keptClaims: Difference[] = [
   },
 ];
 
+const transport: Difference[] = [
+  {
+    file: "protobuf.test.ts",
+    why: "the test imports an internal module, which has moved",
+    was: "src/worker/protobuf",
+    now: "src/protobuf",
+  },
+  {
+    file: "transport.test.ts",
+    why: "a wait uses another method",
+    was: "|StreamOutput)",
+    now: "|WaitResults|StreamOutput)",
+  },
+];
+
 export const differences: Record<string, Difference[]> = {
   fc34218,
   "246fb86": [
     ...r246fb86,
     ...retriesInPlace,
     ...keptClaims,
+    ...transport,
     ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts"),
   ],
-  "825fa3e3": [...r825fa3e3, ...keptClaims],
+  "825fa3e3": [...r825fa3e3, ...keptClaims, ...transport],
 };

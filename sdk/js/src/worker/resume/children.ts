@@ -1,14 +1,16 @@
 import type { Stored } from "../../checkpoints.js";
 import { through, within, type Draft } from "../../enqueue.js";
-import { FairlaneError, fromBody, isProxyLimit, reasonOf, type ErrorBody } from "../../errors.js";
+import { FairlaneError, fromBody, isProxyLimit, reasonOf } from "../../errors.js";
 import { prerequisiteOf, type Prerequisite } from "../../prerequisites.js";
-import { maxBytes, maxJobs, oversized, requestBytes } from "../../split.js";
+import { maxBytes, maxJobs, maxRequestBytes, oversized } from "../../split.js";
 import { newJob, type EnqueueOptions } from "../../task.js";
-import { argsOf, isFinal, stateOf } from "../../types.js";
+import { argsOf, stateOf } from "../../types.js";
 import type { Json } from "../../wire.js";
 import type { Running } from "../run.js";
 import { isQuota, type Backend, type ClaimCalls } from "./claim.js";
 import { misuse } from "./errors.js";
+import { FinishedChildren } from "./finished.js";
+import { Siblings, type ChildrenResponse } from "./siblings.js";
 
 /** ChildMessage is a validated child, before the middleware, the codec and the store. */
 export interface ChildMessage {
@@ -30,20 +32,29 @@ const maxConcurrent = 32;
 /** ChildJobs enqueues the children of one attempt, and reads their outcomes. */
 export class ChildJobs {
   /** stored has the children that exist, by name. */
-  readonly stored = new Map<string, Pick<Stored, "child" | "kind" | "needsRetry">>();
+  private readonly stored = new Map<string, Pick<Stored, "child" | "kind" | "needsRetry">>();
   private readonly reserved = new Set<string>();
   private readonly awaited = new Set<string>();
   /** added has the names that this attempt has sent to the cluster. */
   private readonly added = new Set<string>();
-  /** finished has the records with their results, by the child's first ID. */
-  private readonly finished = new Map<string, Json>();
+  readonly finished: FinishedChildren;
+  private readonly siblings: Siblings;
 
   constructor(
     private readonly running: Running,
     private readonly backend: Backend,
-    private readonly calls: ClaimCalls,
+    calls: ClaimCalls,
     private readonly suspend: () => never,
-  ) {}
+  ) {
+    this.finished = new FinishedChildren(running, calls, backend.cache?.take(running.run.id));
+    this.siblings = new Siblings(calls);
+  }
+
+  /** restore notes a child of an earlier attempt. */
+  restore(one: Stored): void {
+    this.stored.set(one.name, one);
+    if (one.child && !one.needsRetry) this.finished.expect(one.child);
+  }
 
   /** reserve takes all of the names or none. */
   reserve(children: { name: string; kind: string }[]): (string | undefined)[] {
@@ -111,7 +122,7 @@ export class ChildJobs {
 
   /** send appends to `ids` until a child is rejected. */
   private async send(children: { name: string; job: Json }[], ids: string[]): Promise<Rejection | undefined> {
-    const sizes = children.map(requestBytes);
+    const sizes = children.map(({ name, job }) => maxRequestBytes({ ...job, child: { name } }));
     for (let limit = maxBytes; ids.length < children.length;) {
       const start = ids.length;
       let end = start + 1,
@@ -119,12 +130,10 @@ export class ChildJobs {
       while (end < children.length && end - start < maxJobs && bytes + sizes[end]! <= limit)
         bytes += sizes[end++]!;
       const some = children.slice(start, end);
-      let response: { ids?: string[]; error?: ErrorBody; unfinished?: string };
+      let response: ChildrenResponse;
       try {
-        response = await this.calls.call("ResumeService/EnqueueChildren", {
-          ...this.calls.claim,
-          children: some,
-        });
+        // A fake runs a handler without turns of the event loop.
+        response = await (this.backend.cache ? this.siblings.enqueue(some, bytes) : this.siblings.send(some));
       } catch (error) {
         if (!isProxyLimit(error) || some.length === 1) throw named(error, some);
         limit = bytes / 2;
@@ -134,7 +143,7 @@ export class ChildJobs {
         const { name, job } = children[ids.push(child) - 1]!;
         this.stored.set(name, { child, kind: job["kind"] as string });
         this.added.add(name);
-        this.finished.delete(child);
+        this.finished.jobs.delete(child);
       }
       if (ids.length === end) continue;
       const error = about(children[ids.length]!.name, fromBody(response.error ?? {}));
@@ -152,7 +161,7 @@ export class ChildJobs {
   haveEnded(ids: string[]): Promise<boolean> {
     const counts = this.running.job["children"] as { unfinished?: string } | undefined;
     // Results can be large, so they are not read while a child is likely to be unfinished.
-    return this.read(ids, !Number(counts?.unfinished ?? 0) && !this.added.size);
+    return this.finished.read(ids, !Number(counts?.unfinished ?? 0) && !this.added.size);
   }
 
   /**
@@ -165,8 +174,8 @@ export class ChildJobs {
     isResent: boolean,
   ): Promise<Prerequisite[] | undefined> {
     const ids = children.map(({ id }) => id);
-    if (!(await this.read(ids, true))) return isResent ? this.suspend() : undefined;
-    const missing = children.find(({ id }) => !this.finished.has(id));
+    if (!(await this.finished.read(ids, true))) return isResent ? this.suspend() : undefined;
+    const missing = children.find(({ id }) => !this.finished.jobs.has(id));
     if (missing)
       throw new FairlaneError(
         "RESULTS_MISSING",
@@ -174,39 +183,11 @@ export class ChildJobs {
           "its result cannot be read. To run it again, start the parent over with a fresh retry",
         { metadata: { job: missing.id } },
       );
-    const jobs = children.map(({ id }) => this.finished.get(id)!),
+    const jobs = children.map(({ id }) => this.finished.jobs.get(id)!),
       decodes = anyOutcome || jobs.every((job) => stateOf(job["state"]) === "succeeded");
     return await mapBounded(jobs, (job, i) =>
       prerequisiteOf(this.backend.payloads, decodes ? job : { ...job, result: "" }, children[i]!.bytes),
     );
-  }
-
-  /** read returns false at the first unfinished child. */
-  private async read(all: string[], results: boolean): Promise<boolean> {
-    const { id } = this.running.run,
-      ids = [...new Set(all)].filter((child) => !this.finished.has(child));
-    for (let at = 0; at < ids.length; at += maxJobs) {
-      const childIds = ids.slice(at, at + maxJobs);
-      for (let afterId: unknown = "0"; afterId;) {
-        const request = { id, children: true, childIds, results, afterId, limit: maxJobs },
-          page = await this.calls.call("DependencyService/ListPrerequisites", request);
-        for (const job of (page["jobs"] as Json[] | undefined) ?? []) {
-          if (job["redacted"]) await this.unreadable(job["id"] as string);
-          if (!isFinal(stateOf(job["state"]))) return false;
-          if (results) this.finished.set((job["origin"] ?? job["id"]) as string, job);
-        }
-        afterId = page["nextAfterId"];
-      }
-    }
-    return true;
-  }
-
-  /** The holder of the parent's claim can read every child, so a redacted one means that the claim is lost. */
-  private async unreadable(child: string): Promise<never> {
-    const { run, fence } = this.running;
-    await this.calls.call("ResumeService/ListCheckpoints", { id: run.id, fence, limit: 1 });
-    const message = `this API key cannot read job ${child}, a child of job ${run.id}. Use a key that covers its queue and kind`;
-    throw new FairlaneError("NOT_YOURS", message, { code: "FL1515", metadata: { what: "job" } });
   }
 }
 

@@ -7,6 +7,7 @@ import { onAbort } from "../../time.js";
 import type { Json } from "../../wire.js";
 import type { Busy, Status } from "../messages.js";
 import type { Running } from "../run.js";
+import type { SessionCache } from "./cache.js";
 
 /** Backend is the cluster, or a fake of it, as one attempt's checkpoints need it. */
 export interface Backend {
@@ -14,6 +15,8 @@ export interface Backend {
   middleware: readonly Middleware[];
   session: string;
   leaseMs: number;
+  /** cache is undefined in a fake. */
+  cache?: SessionCache;
   /** call resends a request until it is answered or the signal aborts. */
   call(method: string, request: Json, signal: AbortSignal): Promise<Json>;
   /** stop makes the worker stop the handler. */

@@ -70,6 +70,11 @@ export class Replay {
     return !(this.fatal || this.suspended || this.closed || this.running.stopped);
   }
 
+  /** onlyWaits is true if every pending operation is a blocked wait, or a step that encloses one. */
+  get onlyWaits(): boolean {
+    return this.steps.areBlocked && this.pending <= this.waits.callers + this.steps.running.size;
+  }
+
   checkActive(): void {
     if (!this.isActive) throw this.whyInactive();
   }

@@ -80,6 +80,7 @@ export class Saves {
     private readonly running: Running,
     private readonly backend: Backend,
     private readonly calls: ClaimCalls,
+    private readonly waitEnded: (children: Json[]) => void,
   ) {
     if (running.job["replayRecords"]) this.replays = true;
     this.grants = new Grants(running, backend, this);
@@ -198,6 +199,8 @@ export class Saves {
       renewed = response["renewed"] === true;
     this.confirmedAt = Math.max(this.confirmedAt, sent);
     this.replays ??= response["replay"] === true;
+    if (this.replays && this.backend.cache) this.backend.cache.replays = true;
+    if (waits.some((wait) => wait["order"])) this.waitEnded((response["children"] ?? []) as Json[]);
     this.mustRelease ||= response["release"] === true;
     if (renewed) running.renew();
     if (warning) running.warn(warning, warning);

@@ -78,7 +78,7 @@ export class ResumeState {
     readonly backend: Backend,
   ) {
     this.calls = new ClaimCalls(running, backend);
-    this.saves = new Saves(running, backend, this.calls);
+    this.saves = new Saves(running, backend, this.calls, (jobs) => this.children.finished.waitEnded(jobs));
     this.children = new ChildJobs(running, backend, this.calls, () => {
       this.suspend({}, {});
       return this.whyClosed();
@@ -229,10 +229,16 @@ export class ResumeState {
     return this.stored.signal.get(name);
   }
 
-  /** sendWaits begins or polls waits. */
-  async sendWaits(waits: NewWait[]): Promise<SaveResponse> {
+  /** sendWaits begins or polls waits. With `awaitChildren`, the leader can briefly wait for them to end. */
+  async sendWaits(waits: NewWait[], awaitChildren = false): Promise<SaveResponse> {
+    // The confirmation also marks the job as resumable, which a job with children already is.
+    if (this.backend.cache?.replays && waits.some(({ children }) => children)) this.saves.replays ??= true;
     if (this.saves.replays === undefined) await this.saves.confirmClaim();
-    if (this.saves.replays) return await this.saves.sendPatiently({ waits });
+    if (this.saves.replays)
+      return await this.saves.sendPatiently({
+        waits,
+        awaitChildren: (awaitChildren && !this.saves.isReleasing) || undefined,
+      });
     return { order: 0, waits: await Promise.all(waits.map((wait) => this.evaluate(wait))) };
   }
 
@@ -300,7 +306,7 @@ export class ResumeState {
       const type = typeOf(one);
       this.saves.count(one);
       this.hasErrors ||= one.type === wireType("error");
-      if (type === "child") this.children.stored.set(one.name, one);
+      if (type === "child") this.children.restore(one);
       else this.stored[type]?.set(one.name, one); // a newer cluster can have other types
     }
   }

@@ -94,7 +94,9 @@ export class Waits {
     this.hasSent = true;
     try {
       for (const { name } of waits) await steps.writeSkipped(records.get("wait", name)?.after ?? Infinity);
-      await this.send([...waits, ...others.map(({ name }) => ({ name }))]);
+      const names = [...this.open.keys(), ...others.map(({ name }) => name)],
+        awaitChildren = this.replay.onlyWaits && names.every((name) => name.startsWith("children:"));
+      await this.send([...waits, ...others.map(({ name }) => ({ name }))], awaitChildren);
     } catch (error) {
       this.reject(
         error,
@@ -103,14 +105,14 @@ export class Waits {
     }
   }
 
-  private async send(waits: NewWait[]): Promise<void> {
+  private async send(waits: NewWait[], awaitChildren = false): Promise<void> {
     while (waits.length) {
       let children = 0;
       const end = waits.findIndex(
           (one, i) => i === maxWaits || (children += one.children?.length ?? 0) > maxChildren,
         ),
         some = waits.splice(0, end < 0 ? maxWaits : Math.max(end, 1));
-      this.replay.accept(await this.replay.state.sendWaits(some), some);
+      this.replay.accept(await this.replay.state.sendWaits(some, awaitChildren && !waits.length), some);
     }
   }
 

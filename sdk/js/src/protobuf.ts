@@ -1,14 +1,17 @@
-import type { Json } from "../wire.js";
+import type { Json } from "./wire.js";
 
-// The part of the protobuf wire format that the worker's stream uses: https://protobuf.dev/programming-guides/encoding
+// The part of the protobuf wire format that the SDK uses: https://protobuf.dev/programming-guides/encoding
 // Messages have the shape of the API's JSON, so that the same code can make unary RPCs.
 
 /**
  * Type is the type of a field. A 64-bit integer is a decimal string, and an array lists the names of an
- * enum. Bytes are base64 when they are sent, and a view of the message's buffer when they are received.
+ * enum. Bytes are base64 when they are sent, and a view of the message's buffer when they are received,
+ * unless their type is base64.
  */
 export type Type = Scalar | readonly string[] | Message;
-type Scalar = "string" | "bytes" | "uint64" | "int64" | "int32" | "bool" | "double";
+type Scalar = "string" | "bytes" | "base64" | "uint64" | "int64" | "int32" | "bool" | "double";
+
+export type Fields = Record<string, [number: number, type: Type, many?: "list" | "map"]>;
 
 interface Field {
   readonly name: string;
@@ -23,18 +26,59 @@ const varint = 0,
   delimited = 2,
   fixed32 = 5;
 
+const isText = (type: Type): boolean => type === "string" || type === "bytes" || type === "base64";
+
 /** Message describes the fields that the SDK uses. Others are skipped when they are received. */
 export class Message {
   readonly byNumber: (Field | undefined)[] = [];
   readonly byName = new Map<string, Field>();
 
-  constructor(fields: Record<string, [number: number, type: Type, many?: "list" | "map"]>) {
+  constructor(fields: Fields) {
     for (const [name, [number, type, many]] of Object.entries(fields)) {
-      const sized = type === "string" || type === "bytes" || type instanceof Message;
+      const sized = isText(type) || type instanceof Message;
       const tag = number * 8 + (sized ? delimited : type === "double" ? fixed64 : varint);
       this.byName.set(name, (this.byNumber[number] = { name, tag, type, many }));
     }
   }
+}
+
+export const entry = (value: Type): Message => new Message({ key: [1, "string"], value: [2, value] });
+export const enumOf = (prefix: string, ...names: string[]): string[] =>
+  ["UNSPECIFIED", ...names].map((name) => `${prefix}_${name}`);
+
+const entriesOf = (map: unknown): Json[] =>
+  Object.entries(map as Json).map(([key, value]) => ({ key, value }));
+
+/**
+ * measure estimates the encoded size of a value, counting one byte for each character. It returns Infinity if a
+ * field is not described or has another type, so that the value can be sent as JSON for the cluster to judge.
+ */
+export function measure(type: Type, value: unknown): number {
+  if (isText(type)) return typeof value === "string" ? value.length + 2 : Infinity;
+  if (!(type instanceof Message)) return isScalar(type, value) ? 4 : Infinity;
+  if (!isRecord(value)) return Infinity;
+  let size = 2;
+  for (const name in value) {
+    const one = value[name],
+      field = type.byName.get(name);
+    if (one === undefined) continue;
+    if (!field) return Infinity;
+    const items = !field.many ? [one] : field.many === "list" ? one : isRecord(one) && entriesOf(one);
+    if (!Array.isArray(items)) return Infinity;
+    for (const item of items) size += measure(field.type, item);
+  }
+  return size;
+}
+
+const isRecord = (value: unknown): value is Json =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+
+function isScalar(type: Scalar | readonly string[], value: unknown): boolean {
+  if (typeof type !== "string") return type.includes(value as string);
+  if (type === "bool") return typeof value === "boolean";
+  if (type === "int32") return typeof value === "number" && value === (value | 0);
+  if (typeof value !== "string") return Number.isSafeInteger(value) && (value as number) >= 0;
+  return /^\d+$/.test(value) && Number(value) < (type === "uint64" ? 2 ** 64 : 2 ** 63);
 }
 
 /** Decodes a message, or throws if it is malformed. */
@@ -71,11 +115,12 @@ class Reader {
 
   private value(type: Type): unknown {
     if (type instanceof Message) return this.message(type, this.end());
-    if (type === "string" || type === "bytes") {
+    if (isText(type)) {
       const end = this.end(),
         start = this.at;
       this.at = end;
       if (type === "string") return this.buffer.toString("utf8", start, end);
+      if (type === "base64") return this.buffer.toString("base64", start, end);
       return new Uint8Array(this.buffer.buffer, this.buffer.byteOffset + start, end - start);
     }
     const start = this.at;
@@ -115,7 +160,7 @@ class Reader {
   }
 }
 
-/** Writer encodes the fields of one message. Integers must not be negative. */
+/** Writer encodes the fields of one message. */
 export class Writer {
   private buffer: Buffer = Buffer.allocUnsafe(1024);
 
@@ -133,17 +178,20 @@ export class Writer {
       const field = message.byName.get(name);
       if (!field) throw new Error(`the field ${name} is missing in the SDK's description of a message`);
       if (!field.many) this.field(field, value);
-      else for (const one of value as unknown[]) this.field(field, one);
+      else
+        for (const one of field.many === "map" ? entriesOf(value) : (value as unknown[]))
+          this.field(field, one);
     }
   }
 
   private field({ tag, type }: Field, value: unknown): void {
     this.reserve(32);
     this.varint(tag);
-    if (type instanceof Message) {
-      // Most messages are shorter than 128 bytes, so that their length takes one byte.
+    if (type instanceof Message || isText(type)) {
+      // Most values are shorter than 128 bytes, so that their length takes one byte.
       const start = ++this.length;
-      this.add(type, value as Json);
+      if (type instanceof Message) this.add(type, value as Json);
+      else this.text(value as string, type === "string" ? "utf8" : "base64");
       const size = this.length - start,
         extra = size < 128 ? 0 : Math.floor((31 - Math.clz32(size)) / 7);
       if (extra) {
@@ -153,19 +201,20 @@ export class Writer {
       this.length = start - 1;
       this.varint(size);
       this.length += size;
-    } else if (type === "string" || type === "bytes") {
-      const encoding = type === "string" ? "utf8" : "base64",
-        size = Buffer.byteLength(value as string, encoding);
-      this.varint(size);
-      this.reserve(size);
-      if (size) this.length += this.buffer.write(value as string, this.length, encoding);
-    } else if (type === "double") this.length = this.buffer.writeDoubleLE(value as number, this.length);
-    else if (Number(value) <= Number.MAX_SAFE_INTEGER) this.varint(Number(value));
+    } else if (typeof type !== "string") this.varint(type.indexOf(value as string));
+    else if (type === "double") this.length = this.buffer.writeDoubleLE(value as number, this.length);
+    else if (Number(value) >= 0 && Number(value) <= Number.MAX_SAFE_INTEGER) this.varint(Number(value));
     else {
-      let rest = BigInt(value as string);
+      let rest = BigInt.asUintN(64, BigInt(value as string));
       for (; rest > 127n; rest >>= 7n) this.buffer[this.length++] = Number(rest & 127n) | 128;
       this.buffer[this.length++] = Number(rest);
     }
+  }
+
+  /** text reserves space for the worst case, because counting the bytes takes half as long as writing them. */
+  private text(value: string, encoding: "utf8" | "base64"): void {
+    this.reserve((encoding === "utf8" ? 3 : 1) * value.length);
+    if (value) this.length += this.buffer.write(value, this.length, encoding);
   }
 
   private varint(value: number): void {
