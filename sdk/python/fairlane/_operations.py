@@ -24,6 +24,7 @@ from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueIn
 from ._network._config import Config
 from ._network._core import Call, Core, Follower, Message, from_bytes, logger
 from ._network._http import BlockingIO, LoopIO, clock, run
+from ._network._shared_waits import NotShared, wait_shared
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
 from ._requests import check_atomic, check_count, oversized, send_in_batches
@@ -34,6 +35,7 @@ V = TypeVar("V")
 
 STEP = 1000  # jobs that one call cancels or runs again
 WAIT = 20.0  # seconds that one call waits for the end of a job
+MARGIN = 2.0  # seconds after a wait's timeout in which its response can still arrive
 HINT = 3.0  # seconds after which a job that nobody can run is worth a word
 HINTS = 60.0  # seconds between two such words
 REPAIRS = 9  # the format version that has repairs, chains, callbacks and resumable jobs
@@ -58,6 +60,7 @@ class Operations:
         self.payloads = payloads or Payloads()
         self.limits = LimitCalls(core, timeout)
         self._next_hint = 0.0
+        self._next_check = 0.0
 
     def _deadline(self) -> float:
         return clock() + self.timeout
@@ -145,26 +148,38 @@ class Operations:
             return read(JobInfo, {**message, "unreadable": error})
         return read(JobInfo, {**message, "result": from_bytes(result)})
 
-    async def wait(self, job: int, seconds: float | None) -> JobInfo:
-        """Wait until a job has ended."""
+    async def _poll(self, job: int, seconds: float, deadline: float) -> Message:
+        """Wait up to ``seconds`` in a request for only this job, and return the job in any state."""
+        # With many that wait, each gives its connection to the next one soon.
+        wait = max(min(seconds, 1 if self.core.few_waits.locked() else WAIT, deadline - clock()), 0)
+        call = Call(limit=wait + 7, harmless=True, waits=True)
+
+        def build(settling: bool) -> Message:
+            left = max(min(wait, deadline - clock()), 0)  # less, if a proxy ended the previous attempt
+            return {"id": str(job), "waitMs": str(0 if settling else math.ceil(left * 1000))}
+
+        async with self.core.few_waits:
+            return (await self.core.call("JobService/Wait", build, call=call, deadline=max(deadline, clock()) + MARGIN))["job"]
+
+    async def _wait(self, job: int, seconds: float | None) -> Message:
+        """Wait until a job has ended, and return at least the fields of a JobResult message."""
         began = clock()
         deadline = float("inf") if seconds is None else began + seconds
         while True:
-            # With many that wait, each gives its connection to the next one soon.
-            most = 1 if self.core.few_waits.locked() else WAIT if clock() >= began + HINT else HINT
-            wait = max(min(most, deadline - clock()), 0)
-            call = Call(limit=wait + 7, harmless=True, waits=True)
-
-            def build(settling: bool, wait: float = wait) -> Message:
-                left = max(min(wait, deadline - clock()), 0)  # less, if a proxy ended the previous attempt
-                return {"id": str(job), "waitMs": str(0 if settling else math.ceil(left * 1000))}
-
-            # A little more than the time that was given, so that the answer to it can arrive.
-            async with self.core.few_waits:
-                answer = await self.core.call("JobService/Wait", build, call=call, deadline=max(deadline, clock()) + 2)
-            info = read(JobInfo, {**answer["job"], "unreadable": True})  # the result has not passed the codec and the store
+            wait = WAIT if clock() >= began + HINT else HINT
+            try:
+                if result := await wait_shared(self.core, job, min(clock() + wait, deadline), deadline + MARGIN):
+                    return result
+                # Only a timeout or a hint needs the job's state. Among many waits, a sample is enough for hints.
+                if clock() < min(deadline, max(self._next_hint, self._next_check)):
+                    continue
+                wait, self._next_check = 0, clock() + HINT / 10
+            except NotShared:
+                pass
+            message = await self._poll(job, wait, deadline)
+            info = read(JobInfo, {**message, "unreadable": True})  # the result has not passed the codec and the store
             if info.final:
-                return info
+                return message
             if clock() >= deadline:
                 raise NoAnswer(f"job {job} did not finish within {seconds:g} s; it is still {info.state}")
             if clock() < max(began + HINT, self._next_hint):
@@ -201,10 +216,12 @@ class Operations:
 
     async def result(self, job: int, seconds: float | None, annotation: Any) -> Any:
         """Wait for a job and return its result as the annotated type; its failure is raised."""
-        info = await self.wait(job, seconds)
-        if error := job_error(info.state, job, info.error):
+        ended = await self._wait(job, seconds)
+        if "unknown" in ended:
+            raise body_error(ended["unknown"])
+        if error := job_error(enum_word(ended["state"]), job, ended.get("error", "")):
             raise error
-        if info.redacted and form(annotation).origin is not NoneType:
+        if ended.get("redacted") and form(annotation).origin is not NoneType:
             raise FairlaneError(
                 "NOT_YOURS",
                 f"job {job} succeeded, but it belongs to someone else, so this API key cannot read its result. "
@@ -212,7 +229,7 @@ class Operations:
                 code="FL1515",
                 metadata={"what": "job"},
             )
-        return read_result(await self._transformed(self.payloads.decode_result, info.result), annotation)
+        return read_result(await self._transformed(self.payloads.decode_result, base64.b64decode(ended.get("result", ""))), annotation)
 
     async def cancel(self, job: int) -> bool:
         """Cancel a job; False: it had ended before."""

@@ -13,7 +13,7 @@ import os
 import random
 import threading
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._errors import (
     Broken,
@@ -40,6 +40,9 @@ from ._http import IO, BlockingIO, Connection, Event, Wire, clock
 from ._key import is_key_refusal
 from ._nodes import Nodes
 from ._nodes import new_nonce as new_nonce
+
+if TYPE_CHECKING:
+    from ._shared_waits import WaitGroup
 
 logger = logging.getLogger("fairlane")
 
@@ -140,6 +143,7 @@ class Core:
         # Coroutines can be thousands, and each call takes a connection.
         self._few = io.few()
         self.few_waits = io.few()
+        self.wait_groups: list[WaitGroup] = []
 
     # ---- connections
 

@@ -281,21 +281,42 @@ class BlockingIO:
 _PROACTOR: Any = getattr(asyncio, "ProactorEventLoop", ())
 
 
+def call_on(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
+    """Call a function on a loop, from any thread. In one of its tasks, that needs no system call."""
+    with contextlib.suppress(RuntimeError):  # the loop is closed, so nothing waits
+        if asyncio._get_running_loop() is loop and asyncio.current_task(loop):
+            function()
+        else:
+            loop.call_soon_threadsafe(function)
+
+
 class _LoopEvent:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._event = asyncio.Event()
+        self._is_set = False
+        self._waiters: list[asyncio.Event] = []
 
     def set(self) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed, so nothing waits
-            self._loop.call_soon_threadsafe(self._event.set)
+        call_on(self._loop, self._set)
+
+    def _set(self) -> None:
+        self._is_set = True
+        for waiter in self._waiters:
+            waiter.set()
 
     async def wait(self, seconds: float | None) -> bool:
+        if self._is_set:
+            return True
+        # Before Python 3.12, wait_for costs a task and can swallow a cancellation.
+        self._waiters.append(waiter := asyncio.Event())
+        timer = None if seconds is None else self._loop.call_later(seconds, waiter.set)
         try:
-            await asyncio.wait_for(self._event.wait(), seconds)
-        except asyncio.TimeoutError:
-            return False
-        return True
+            await waiter.wait()
+        finally:
+            self._waiters.remove(waiter)
+            if timer:
+                timer.cancel()
+        return self._is_set
 
 
 class _LoopWire:

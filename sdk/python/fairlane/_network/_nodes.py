@@ -89,6 +89,7 @@ class Nodes:
         self.reader = random.randrange(len(config.addresses))  # and the next stream that only reads
         self.format_version = 0  # the highest that the cluster has reported
         self.untraced_until = 0.0  # until then, jobs are sent without their trace context
+        self.unshared_until = 0.0  # until then, each wait sends its own requests
         # The cluster returns the same session for the same nonce, so callers that open it concurrently need not wait for each other.
         self.nonce = new_nonce()
         self.book: Book | None = None
