@@ -30,6 +30,8 @@ def payload_bytes(job: Message) -> int:
 
 def oversized(job: Message) -> FairlaneError | None:
     """Return the error for a job whose arguments exceed the limit. The cluster would name its limit on requests for the largest."""
+    if CALLBACK not in job and "json" in job and len(job["json"]) <= MAX_PAYLOAD // 4:  # UTF-8 has at most 4 bytes for a character
+        return None
     size = payload_bytes(job) + (payload_bytes(job[CALLBACK]) if CALLBACK in job else 0)
     if size <= MAX_PAYLOAD:
         return None

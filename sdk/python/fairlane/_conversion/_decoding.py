@@ -20,6 +20,7 @@ from .._errors import InvalidArgument
 from ._annotations import UNIONS, Fields, NoneType, fields, form
 from ._encoding import encode, item_type
 from ._native import is_scalar_type, native
+from ._plain import are_plain
 
 _EXPECTED: dict[type, str] = {
     bool: "true or false",
@@ -30,6 +31,7 @@ _EXPECTED: dict[type, str] = {
     datetime: "a time with a UTC offset, such as 2027-01-31T09:00:00+01:00",
 }
 _TEXTS = (datetime, date, time, bytes, bytearray, uuid.UUID, Decimal)
+_MANY = 4  # items, from which checking them together is faster than reading each
 _LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _OBJECTS = (dict, abc.Mapping, abc.MutableMapping)
 
@@ -110,6 +112,8 @@ class Reader:
 
     def _list(self, value: Any, items: Any, where: str) -> list[Any]:
         if form(items).origin in (Any, item_type(_scalar(value, list, where))):
+            return value
+        if len(value) >= _MANY and are_plain(value, items):
             return value
         return [self.read(one, items, f"{where}[{i}]") for i, one in enumerate(value)]
 

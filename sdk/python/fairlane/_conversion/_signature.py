@@ -20,7 +20,7 @@ from ._decoding import Reader, parse
 from ._encoding import encode, to_text
 from ._parameters import ByKeyword
 from ._run_parameter import POSITIONAL, receiver, uses
-from ._values import STYLES, Chosen, Style, choose, texts
+from ._values import STYLES, Chosen, Style, choose, plain_text, texts
 
 Arguments = dict[str, Any]
 Payload = dict[str, str]  # the field json or data of a job, or neither
@@ -158,6 +158,8 @@ class Signature:
             and self.type_of(self.first) in (type(value), Any)
         ):
             return Chosen(untyped_payload(value))
+        if (self._only_one or type(value) is list) and (text := plain_text(value, self.type_of(self.first))):
+            return Chosen({"json": text})
 
         def read(reader: Reader, payload: Payload) -> Any:
             got = self._read(reader, payload)

@@ -14,6 +14,7 @@ from ._annotations import NoneType, admits, form
 from ._decoding import Reader, parse
 from ._encoding import Plain, encode, to_text
 from ._equality import difference
+from ._plain import are_plain
 
 _OWN_TYPE = "pass a value of the annotated type, or annotate it with its own type"
 _UNION = "the members of its union look the same in JSON, so use separate fields, or give each class a Literal field"
@@ -101,6 +102,14 @@ def texts(value: Any, annotation: Any, where: str) -> Generator[Callable[[], str
         yield lambda style=style: to_text(style(value, annotation, where), where)
 
 
+def plain_text(value: Any, annotation: Any) -> str:
+    """Return the JSON of a list or a dict that certainly arrives unchanged, and otherwise an empty string."""
+    if type(value) in (list, dict) and are_plain([value], annotation):
+        with contextlib.suppress(ValueError):  # choose explains it
+            return to_text(value, "")
+    return ""
+
+
 def write_result(result: Any, annotation: Any) -> Chosen:
     """Encode a handler's result. The handler has done its work, so this raises only for a value that JSON cannot represent."""
     try:
@@ -121,6 +130,8 @@ def _write_result(result: Any, annotation: Any) -> Chosen:
         return Chosen(bytes(result))
     if result is None or origin is NoneType or type(result) in (str, int, bool) and origin in (type(result), Any):
         return Chosen(to_text(encode(result, "result"), "result").encode())
+    if plain := plain_text(result, annotation):
+        return Chosen(plain.encode())
     if origin is Any and binary:
         raw = bytes(result)
         equal = read_result(raw, Any) == raw

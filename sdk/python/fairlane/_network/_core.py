@@ -59,6 +59,7 @@ GOODBYE = 1.0  # seconds that closing a client waits for its session to end
 # session has expired, after an attempt that got no response, nobody could tell what that attempt did. The other SDKs do the same.
 CONFIRM = 30.0
 UNTRACED = 60.0  # seconds for which jobs are sent without their trace context after a node of an older release rejected it
+LONG_TEXT = 4096  # characters of a payload, from which it is escaped separately
 # Refusals of a leader that is at work. Other nodes would ask the same one.
 _OVERLOADED = ("BUSY", "TOO_MANY_OPEN", "TOO_MANY_CALLS")
 
@@ -638,10 +639,23 @@ def _without_traces(request: Message) -> Message:
 def dump(message: Message) -> bytes:
     """Write a message as JSON."""
     try:
+        job = message.get("job")
+        if isinstance(job, dict) and len(job.get("json", "")) >= LONG_TEXT:
+            return _dump_long_job(dict(message), dict(job))
         return _encode(message).encode()
     except UnicodeEncodeError as error:
         half = error.object[error.start]
         raise InvalidArgument(f"a string contains the unpaired surrogate {half!r} and cannot be sent; send binary data as bytes") from None
+
+
+def _dump_long_job(message: Message, job: Message) -> bytes:
+    """Escape the payload with bytes.replace, which is several times faster than the JSON encoder. This modifies both arguments."""
+    payload: bytes = job.pop("json").encode()
+    if any(control in payload for control in range(0x20)):  # compact JSON has none
+        return _encode(message).encode()
+    del message["job"]
+    empty = _encode({**message, "job": {**job, "json": ""}}).encode()
+    return b"".join((empty.removesuffix(b'"}}'), payload.replace(b"\\", b"\\\\").replace(b'"', b'\\"'), b'"}}'))
 
 
 def envelope(message: Message) -> bytes:
