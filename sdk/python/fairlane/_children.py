@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
@@ -13,15 +14,19 @@ from ._links import Added, not_all
 from ._messages import JobInfo, enum_word
 from ._middleware import Middleware
 from ._network._core import Message
+from ._network._http import run
 from ._options_gen import JOB
 from ._results import JobResult
-from ._resumption._checkpoints import PAGE, QUOTA_REASONS, Record, check_name
+from ._resumption._checkpoints import PAGE, Record, check_name
+from ._resumption._child_requests import Enqueued
+from ._resumption._child_results import first_id
 from ._resumption._resume import Resume, used_twice
 from ._resumption._waits import Wait
 
 if TYPE_CHECKING:
     from ._task import Task
 
+T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 _FORBIDDEN = ("idempotency_key", "unique", "debounce", "batch", "open")
@@ -56,37 +61,43 @@ def named_jobs(given: NamedJobs) -> dict[str, NewJob[Any]]:
 
 
 class Family:
-    """The operations of one attempt on its job's children. The enqueues block."""
+    """The operations of one attempt on its job's children. Without ``aio``, they block."""
 
     def __init__(self, resume: Resume, job: JobInfo, middleware: Sequence[Middleware]) -> None:
         self._resume = resume
         self._job = job
         self._middleware = middleware
 
-    def enqueue(self, name: str, given: Any, args: Any, options: Mapping[str, Any]) -> Child[Any]:
+    async def without_blocking(self, enqueue: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> T:
+        """Call ``enqueue`` or ``enqueue_many`` for an async handler: in a thread if more than its request can block."""
+        if self._middleware or not self._resume.checkpoints.in_memory():
+            return await self._resume.offload(lambda: run(enqueue(*args, aio=False)))
+        return await enqueue(*args, aio=True)
+
+    async def enqueue(self, name: str, given: Any, args: Any, options: Mapping[str, Any], *, aio: bool) -> Child[Any]:
         """Return the child with this name. Its arguments are encoded only if it has to be sent."""
         try:
             check_name("child", name)
             task, _ = task_and_args(given, args)
-            return self._enqueue({name: task}, lambda _: NewJob.of(given, args, **options))[0]
+            return (await self._enqueue({name: task}, lambda _: NewJob.of(given, args, **options), aio))[0]
         except InvalidArgument as error:
             permanent(error)
             raise
 
-    def enqueue_many(self, jobs: Mapping[str, NewJob[Any]]) -> list[Child[Any]]:
+    async def enqueue_many(self, jobs: Mapping[str, NewJob[Any]], *, aio: bool) -> list[Child[Any]]:
         """Return the children with these names."""
-        return self._enqueue({name: job.task for name, job in jobs.items()}, jobs.__getitem__)
+        return await self._enqueue({name: job.task for name, job in jobs.items()}, jobs.__getitem__, aio)
 
-    def _enqueue(self, tasks: Mapping[str, Task[Any, Any]], build: Callable[[str], NewJob[Any]]) -> list[Child[Any]]:
+    async def _enqueue(self, tasks: Mapping[str, Task[Any, Any]], build: Callable[[str], NewJob[Any]], aio: bool) -> list[Child[Any]]:
         resume = self._resume
-        with resume.operation("child", tasks):
+        with resume.operation("child", tasks, resume.new_operation("", "", aio)):
             ids = resume.checkpoints.existing_children({name: task.kind for name, task in tasks.items()})
             if new := {name: build(name) for name in tasks if name not in ids}:
-                ids.update(self._send(new))
+                ids.update(await self._send(new, aio))
             resume.unawaited.update({ids[name]: name for name in tasks})
             return [Child(ids[name], name, task) for name, task in tasks.items()]
 
-    def _send(self, jobs: Mapping[str, NewJob[Any]]) -> dict[str, int]:
+    async def _send(self, jobs: Mapping[str, NewJob[Any]], aio: bool) -> dict[str, int]:
         resume = self._resume
         for name, job in jobs.items():
             self._check(name, job, job.message)
@@ -95,9 +106,11 @@ class Family:
                 self._check(name, job, message)  # middleware can add options
                 message.pop("user", None)
             resume.added_children = True
-            ids, error, unfinished = resume.checkpoints.enqueue(dict(zip(jobs, call.messages, strict=True)))
+            messages = dict(zip(jobs, call.messages, strict=True))
+            sent = await self._share_request(messages) if aio else resume.checkpoints.enqueue(messages)
+            ids, error = sent.ids, sent.error
             resume.unawaited.update(zip(ids, jobs, strict=False))
-            if error and error.reason in QUOTA_REASONS and unfinished:
+            if sent.suspends:
                 resume.suspend()
             if error and not ids:
                 raise error
@@ -106,6 +119,17 @@ class Family:
         if error:
             raise error
         return dict(zip(jobs, ids, strict=True))
+
+    async def _share_request(self, jobs: Mapping[str, Message]) -> Enqueued:
+        resume, checkpoints = self._resume, self._resume.checkpoints
+        submission = checkpoints.submit(jobs)
+        try:
+            await resume.flush_children()
+            return submission.outcome or await resume.offload(checkpoints.send_children, submission.children)
+        except asyncio.CancelledError:  # the request has ended nevertheless
+            created = checkpoints.existing_children({name: job["kind"] for name, job in jobs.items()})
+            resume.unawaited.update({id: name for name, id in created.items()})
+            raise
 
     def _check(self, name: str, job: NewJob[Any], message: Mapping[str, Any]) -> None:
         """Reject the options that a child cannot have."""
@@ -136,7 +160,7 @@ class Family:
         for id in ids:  # also if this wait loses a race
             resume.unawaited.pop(id, None)
         wait = Wait(resume, f"children:{ids[0]}+{len(ids)}+{sum(ids)}", {"children": [str(id) for id in ids]}, aio)
-        found = await wait.run(lambda record: self._read_new(ids, record))
+        found = await wait.run(lambda record: self._read_new(ids, record), lambda: self._prefetch(ids))
         jobs = [found.get(child.id) or resume.finished.get(child.id) for child in children]
         if missing := [child.name for child, job in zip(children, jobs, strict=True) if not job]:
             raise permanent(ResultsMissing(self._job.id, len(missing), missing[0]))
@@ -147,6 +171,12 @@ class Family:
             if not outcome.succeeded:
                 raise ChildFailed(child.name, outcome.id, outcome.state, outcome.error)
         return [outcome.result for outcome in outcomes]
+
+    def _prefetch(self, ids: Sequence[int]) -> bool:
+        finished = self._resume.finished
+        known = self._resume.checkpoints.known_children([id for id in ids if id not in finished])
+        finished.update({first_id(job): job for job in known if "unreadable" not in job})
+        return all(id in finished for id in ids)
 
     def _read_new(self, ids: Sequence[int], wait: Record) -> dict[int, Message]:
         """Read the results that this attempt does not have yet."""
@@ -168,7 +198,7 @@ class Family:
                 for job in page.get("jobs", ()):
                     if enum_word(job["state"]) in _UNFINISHED:
                         self._resume.suspend()
-                    found[int(job.get("origin") or job["id"])] = job
+                    found[first_id(job)] = job
                 after = int(page.get("nextAfterId", 0))
                 rest = [id for id in rest if id > after] if after else []
         return found

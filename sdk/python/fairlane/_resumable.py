@@ -107,11 +107,11 @@ class Resumable:
 
         The handler must pass the child to ``wait_for`` before it returns. At a quota, this can suspend the job.
         """
-        return self._family(self._blocking("enqueue")).enqueue(name, task, args, options)
+        return without_loop(self._family(self._blocking("enqueue")).enqueue(name, task, args, options, aio=False))
 
     def enqueue_many(self, jobs: NamedJobs) -> list[Child[Any]]:
         """Enqueue children in few requests: ``run.enqueue_many({"cover": NewJob.of(draw, text)})``. Raises the first rejection."""
-        return self._family(self._blocking("enqueue_many")).enqueue_many(named_jobs(jobs))
+        return without_loop(self._family(self._blocking("enqueue_many")).enqueue_many(named_jobs(jobs), aio=False))
 
     @overload
     def wait_for(self, children: Iterable[Child[T]], *, when: Literal["succeeded"] = "succeeded") -> list[T]: ...
@@ -182,11 +182,11 @@ class AsyncRun:
     async def enqueue(self, name: str, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> Child[T]: ...
     async def enqueue(self, name: str, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Child[Any]:
         """See ``Run.enqueue``."""
-        return await self._resume.offload(self._family.enqueue, name, task, args, options)
+        return await self._family.without_blocking(self._family.enqueue, name, task, args, options)
 
     async def enqueue_many(self, jobs: NamedJobs) -> list[Child[Any]]:
         """See ``Run.enqueue_many``."""
-        return await self._resume.offload(self._family.enqueue_many, named_jobs(jobs))
+        return await self._family.without_blocking(self._family.enqueue_many, named_jobs(jobs))
 
     @overload
     async def wait_for(self, children: Iterable[Child[T]], *, when: Literal["succeeded"] = "succeeded") -> list[T]: ...

@@ -511,7 +511,7 @@ class WorkerTest(OnCluster, ProgramTest):
             return sum(name == method for name, _ in sent)
 
         self.intercept(record)
-        self.work(slots=8)
+        self.work()  # with one slot, the parent must be suspended
         self.assertEqual(self.play(resumable.many_children, labels={"count": "1001"}).wait(PATIENCE), sum(range(1001)))
         self.assertEqual((count("EnqueueChildren"), count("ListCheckpoints"), count("SaveCheckpoints")), (2, 2, 3))
         self.assertLessEqual(count("ListPrerequisites"), 4)

@@ -11,13 +11,15 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from .._conversion._payloads import CHECKPOINT_THRESHOLD, REFERENCE_BYTES, Payloads
 from .._errors import FairlaneError, InvalidArgument, SignalTimeout, body_error, permanent
 from .._network._core import Message, dump, from_bytes, logger
 from .._requests import MAX_BYTES, MAX_JOBS, oversized
 from .._results import LIST_PREREQUISITES, decode_page
+from ._child_requests import ChildRequests, Enqueued, Submission
+from ._child_results import ChildCache, ChildResults
 
 SAVE = "ResumeService/SaveCheckpoints"
 AWAIT = "StepLimitService/AwaitSteps"
@@ -36,7 +38,6 @@ MAX_NAME = 128  # bytes
 PAGE = 1000  # checkpoints or children in one response
 OVERHEAD = 64  # bytes that each checkpoint counts beside its name and value
 INLINE_BYTES = 128 << 10  # of a job's checkpoints, after which a store gets every value that is larger than its reference
-QUOTA_REASONS = ("QUOTA_EXCEEDED", "STATE_FULL")
 _PERMANENT_REASONS = ("CHECKPOINT_LIMIT", "TOO_LARGE", "INVALID_ARGUMENT", "PATH_CHANGED")  # another attempt would be rejected again
 
 
@@ -49,15 +50,6 @@ def check_name(what: str, name: object) -> None:
     if not valid:
         problem = f'the name of a {what} is {name!r:.200}; pass a string of 1 to {MAX_NAME} bytes of UTF-8 first, such as "page:7"'
         raise permanent(InvalidArgument(problem))
-
-
-class Enqueued(NamedTuple):
-    """The first IDs of the children before the first one that was rejected."""
-
-    ids: list[int]
-    error: FairlaneError | None = None
-    unfinished: int = 0
-    """The number of the job's children that have not ended."""
 
 
 @dataclass(eq=False, slots=True)
@@ -94,7 +86,9 @@ def _record(saved: Message) -> Record:
 class Checkpoints(ABC):
     """Thread-safe. The methods block. ``job`` is the job's ID, ``count`` its number of checkpoints, and ``records`` of replay records."""
 
-    def __init__(self, job: int, count: int, records: int, payloads: Payloads) -> None:
+    def __init__(self, job: int, count: int, records: int, payloads: Payloads, cache: ChildCache | None = None) -> None:
+        self._results = ChildResults(job, cache or ChildCache())
+        self._enqueues = ChildRequests()
         self._job = job
         self._payloads = payloads
         self._loaded = not count and not records
@@ -128,6 +122,10 @@ class Checkpoints(ABC):
             self._warned.add(message)
             logger.warning("job %d: %s", self._job, message)
 
+    def in_memory(self) -> bool:
+        """Report whether the checkpoints can be read without blocking. A codec can block too, as on a key service."""
+        return self._loaded and not self._payloads.active
+
     def _load(self) -> dict[tuple[str, str], Message]:
         with self._loading:
             after = ""
@@ -143,6 +141,8 @@ class Checkpoints(ABC):
         page = self._send(LIST, {"id": str(self._job), "values": True, **selection})
         for one in page.get("checkpoints", ()):
             self._keep(one)
+            if one["type"] == CHILD and not one.get("needsRetry"):
+                self._results.unread.add(int(one["child"]))
         return page.get("nextAfter", "")
 
     def _keep(self, new: Message) -> None:
@@ -174,6 +174,10 @@ class Checkpoints(ABC):
         self._confirm()
         return False, False
 
+    def try_begin_step(self) -> tuple[bool, bool] | None:
+        """Like ``begin_step``, but return None instead of blocking."""
+        return False, False
+
     def enter_step(self, step: int, parent: int, replays: bool) -> bool:
         """Count a step that needs a grant, and report whether it may start. This sends no request."""
         raise NotImplementedError
@@ -200,6 +204,10 @@ class Checkpoints(ABC):
         saved = self._find(CURSOR, name)
         return (self._value(saved), int(saved.get("order", 0))) if saved else (None, 0)
 
+    def has_signal(self, name: str) -> bool:
+        """Report whether ``signal`` needs no request."""
+        return (SIGNAL, name) in self._known
+
     def signal(self, name: str) -> bytes | None:
         """Return a signal's value, or None if it has not arrived. Raises SignalTimeout."""
         if not self._find(SIGNAL, name):
@@ -219,6 +227,9 @@ class Checkpoints(ABC):
             raise
         for new in fields.get("checkpoints", ()):
             self._keep({**new, "sequence": int(stamp["sequence"])})
+        for wait in fields.get("waits", ()):
+            self._results.refresh(wait.get("children", ()))
+        self._results.keep(response.pop("children", ()))
         if response.get("warning"):
             self.warn(response["warning"])
         return response
@@ -265,9 +276,28 @@ class Checkpoints(ABC):
 
     def enqueue(self, jobs: Mapping[str, Message]) -> Enqueued:
         """Create children by name, in order, until one is rejected."""
+        submission = self.submit(jobs)
+        self.flush()
+        return submission.outcome or self.send_children(submission.children)
+
+    def submit(self, jobs: Mapping[str, Message]) -> Submission:
+        """Queue children for the next ``flush``. This sends no request."""
+        try:
+            submission = Submission([{"name": name, "job": self._encoded(job)} for name, job in jobs.items()])
+        except FairlaneError as error:
+            return Submission((), Enqueued([], _classify(error)))
+        self._enqueues.queued.append(submission)
+        return submission
+
+    def flush(self) -> None:
+        """Send the queued children."""
+        self._enqueues.flush(self.send_children)
+
+    def send_children(self, children: Sequence[Message]) -> Enqueued:
+        """Send NewChild messages, in order, until one is rejected. They are safe to resend."""
         ids: list[int] = []
         try:
-            for request in _requests([{"name": name, "job": self._encoded(job)} for name, job in jobs.items()]):
+            for request in _requests(children):
                 response = self._send(ENQUEUE, {"children": request})
                 for child, id in zip(request, response.get("ids", ()), strict=False):
                     self._known[CHILD, child["name"]] = {"kind": child["job"]["kind"], "child": id}
@@ -286,8 +316,11 @@ class Checkpoints(ABC):
 
     def read_children(self, ids: Sequence[int], results: bool) -> Message:
         """Read the first page of the current jobs of up to 1,000 children, by ascending first ID."""
-        request = {"id": str(self._job), "children": True, "childIds": [str(id) for id in ids], "results": results, "limit": PAGE}
-        return decode_page(self._payloads, self._send(LIST_PREREQUISITES, request))
+        return decode_page(self._payloads, self._results.page(ids, results, lambda request: self._send(LIST_PREREQUISITES, request)))
+
+    def known_children(self, ids: Sequence[int]) -> list[Message]:
+        """Return finished children that need no request."""
+        return decode_page(self._payloads, {"jobs": self._results.known(ids).values()})["jobs"]
 
 
 def _label(type: str, name: str) -> str:
@@ -307,7 +340,7 @@ def _requests(children: Sequence[Message]) -> list[list[Message]]:
     requests: list[list[Message]] = []
     total = 0
     for child in children:
-        size = len(dump(child)) + len(",")
+        size = len(dump(child)) + len(",") if len(children) > 1 else 0
         if not requests or len(requests[-1]) == MAX_JOBS or total + size > MAX_BYTES:
             requests.append([])
             total = 0

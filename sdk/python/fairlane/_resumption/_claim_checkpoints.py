@@ -14,7 +14,8 @@ from .._network._core import ATTEMPT, Call, Message, Scope
 from .._network._http import clock, run
 from .._run import Cancelled, ClaimLost, Draining
 from .._workers._lease import Claim, State
-from ._checkpoints import AWAIT, ENQUEUE, LIST, QUOTA_REASONS, SAVE, Checkpoints
+from ._checkpoints import AWAIT, ENQUEUE, LIST, SAVE, Checkpoints
+from ._child_requests import QUOTA_REASONS
 from ._grants import Grants
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ class ClaimCheckpoints(Checkpoints):
 
     def __init__(self, session: Session, claim: Claim) -> None:
         count, records = (int(claim.message.get(name, 0)) for name in ("checkpoints", "replayRecords"))
-        super().__init__(claim.id, count, records, session.core.config.payloads)
+        super().__init__(claim.id, count, records, session.core.config.payloads, session.children)
         self._session = session
         self._claim = claim
         self._confirmed = -math.inf  # when the latest successful save was sent
@@ -40,11 +41,14 @@ class ClaimCheckpoints(Checkpoints):
         self._must_release = False  # the cluster has no space for another step
         self.grants = Grants(claim, self._sequence)
 
+    def _is_confirmed(self) -> bool:
+        return clock() - self._confirmed < self._claim.lease / 3
+
     def _confirm(self) -> None:
         with self._confirming:
             # The process can also be frozen while the response is on its way, so look at the clock again afterwards.
             for _ in range(_CONFIRMATIONS):
-                if clock() - self._confirmed < self._claim.lease / 3:
+                if self._is_confirmed():
                     break
                 self._send(SAVE, {**self._stamp(), "startsStep": True})
         if why := self._claim.why:
@@ -52,6 +56,12 @@ class ClaimCheckpoints(Checkpoints):
 
     def begin_step(self) -> tuple[bool, bool]:
         self._confirm()
+        return self._step_conditions()
+
+    def try_begin_step(self) -> tuple[bool, bool] | None:
+        return self._step_conditions() if self._is_confirmed() and not self._claim.why else None
+
+    def _step_conditions(self) -> tuple[bool, bool]:
         return self._must_release or self._session.draining, self.grants.revision >= 0
 
     def enter_step(self, step: int, parent: int, replays: bool) -> bool:
@@ -70,6 +80,11 @@ class ClaimCheckpoints(Checkpoints):
 
     def _stamp(self) -> Message:
         return self.grants.stamp()
+
+    def exchange(self, fields: Message) -> Message:
+        if self._session.draining:
+            fields.pop("awaitChildren", None)
+        return super().exchange(fields)
 
     def save(self, *args: Any, **options: Any) -> Message:
         self._claim.saves.add(threading.get_ident())

@@ -82,9 +82,12 @@ class Journal:
                     if not (new and record.sent):
                         waits[record] = {} if record.sent else {**wait.fields, **wait.position()}
                 self.next_poll = min(self.next_poll if new else math.inf, clock() + POLL_INTERVAL)
-            for batch in _batches(waits):
+                only_children = new and sequencer.is_idle() and all("children" in wait.fields for wait in sequencer.blocked)
+            batches = _batches(waits)
+            delay = {"awaitChildren": True} if only_children and len(batches) == 1 else {}
+            for batch in batches:
                 with sequencer.request():
-                    response = self.checkpoints.exchange({"waits": [{"name": one.name, **waits[one]} for one in batch]})
+                    response = self.checkpoints.exchange({"waits": [{"name": one.name, **waits[one]} for one in batch], **delay})
                     with sequencer.lock:
                         self._apply(batch, response)
                         sequencer.changed = clock() if new else sequencer.changed

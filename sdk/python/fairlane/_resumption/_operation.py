@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import threading
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, TypeVar
 
 from .._network._core import Message
-from .._network._http import clock
+from .._network._http import call_on, clock
 from ._checkpoints import Record
 
 T = TypeVar("T")
@@ -56,14 +54,15 @@ class Operation:
         self.record: Record | None = None
         self.barrier = 0  # the requests up to this one can still return an earlier outcome
         self.fields: Message = {}  # of a new wait
-        self.calls = Counter[str]()  # of the steps inside this one, by name
+        self.calls: dict[str, int] = {}  # of the steps inside this one, by name
         self.output = bytearray()
         self.running = False  # its function
         self.interrupted = False  # its function has received a suspension
         self.tainted = False  # its function has received the error that fails the attempt
         self.cancelled = False
         self._lingering: dict[str, tuple[object, float, float]] = {}  # by reason: the event, the seconds counted, and when
-        self._woken = threading.Event()
+        if not self.loop:
+            self._woken = threading.Event()
 
     def ancestors(self) -> Iterator[Operation]:
         """Yield the running steps that enclose this operation, from the inside out."""
@@ -114,19 +113,23 @@ class AsyncOperation(Operation):
         super().__init__(type, name)
         self._offload = offload
         self._event = asyncio.Event()
+        self._is_woken = self._is_sleeping = False
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         return await self._offload(function, *args)
 
     def wake(self) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._event.set)
+        self._is_woken = True
+        if self._is_sleeping:  # most operations never sleep, and waking a loop from a thread is costly
+            call_on(self._loop, self._event.set)
 
     async def sleep(self, seconds: float) -> None:
         timer = self._loop.call_later(min(seconds, 1.0), self._event.set)
+        self._is_sleeping = True
         try:
-            await self._event.wait()
+            await (asyncio.sleep(0) if self._is_woken else self._event.wait())
         finally:
+            self._is_woken = self._is_sleeping = False
             timer.cancel()
             self._event.clear()
 
@@ -134,9 +137,11 @@ class AsyncOperation(Operation):
 async def until_done(future: asyncio.Future[T], may_cancel: Callable[[], bool]) -> T:
     """Await a future. If the caller is cancelled, cancel the future only if that is allowed, and still wait for its end."""
     cancelled: tuple[Any, ...] | None = None  # anyio recognizes its own cancellations by their arguments
+    done = asyncio.Event()
+    future.add_done_callback(lambda _: done.set())
     while not future.done():
         try:
-            await asyncio.wait([future])
+            await done.wait()
         except asyncio.CancelledError as error:
             cancelled = error.args
             if may_cancel():

@@ -5,13 +5,13 @@ from __future__ import annotations
 import functools
 import itertools
 import queue
-import threading
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from .._errors import FairlaneError
 from .._run import Stopped
 from ._checkpoints import Checkpoints
+from ._threads import in_thread
 
 CLOSED = "the job's checkpoints cannot be used because the handler has returned"
 
@@ -26,6 +26,10 @@ class PipeCheckpoints:
 
     def __getattr__(self, method: str) -> Callable[..., Any]:
         return functools.partial(self._call, method)
+
+    def in_memory(self) -> bool:
+        """Return False, because every other call waits for the worker."""
+        return False
 
     def _call(self, method: str, *args: Any) -> Any:
         number = next(self._numbers)
@@ -61,4 +65,4 @@ def serve(checkpoints: Checkpoints, respond: Callable[[int, Any], None], number:
         except Exception as error:  # it may not survive pickling
             respond(number, RuntimeError(f"the worker could not use the job's checkpoints: {error!r}"))
 
-    threading.Thread(target=call, name="fairlane checkpoints", daemon=True).start()
+    in_thread(call)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import copy
 import math
 import os
@@ -12,7 +11,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from .._conversion._classes import Classes
@@ -22,10 +20,11 @@ from .._network._http import clock
 from ._checkpoints import PAGE, STEP, Checkpoints, Record, check_name
 from ._enclosing import enclosing_step
 from ._journal import Journal
-from ._operation import AsyncOperation, Operation, running_loop, until_done
+from ._operation import AsyncOperation, Operation, running_loop
 from ._sequencer import Sequencer
 from ._step_errors import DELIVERED
 from ._suspension import Suspending, offloading_task
+from ._threads import ThreadCall, Threads
 from ._transcript import Transcript
 
 if TYPE_CHECKING:
@@ -36,7 +35,6 @@ T = TypeVar("T")
 
 PATIENCE = 60.0  # seconds for which the steps that are still running can delay the report of a failure
 POLL = 0.01  # seconds
-THREADS = 16  # concurrent requests of one async handler
 GRACE = 0.04  # seconds of idleness before a handler without concurrent branches is suspended
 
 
@@ -63,7 +61,8 @@ class Resume:
         self._closed = False
         self._ended = False  # the outcome is being reported
         self._give_up = math.inf
-        self._executor: ThreadPoolExecutor | None = None
+        self._threads = Threads()
+        self._flushes: dict[asyncio.AbstractEventLoop, ThreadCall[None]] = {}  # that start in each loop's next iteration
 
     @property
     def checkpoints(self) -> Checkpoints:
@@ -79,7 +78,7 @@ class Resume:
     @contextlib.contextmanager
     def operation(self, what: str = "", names: Collection[str] = (), operation: Operation | None = None) -> Generator[None, None, None]:
         """Wrap a step, an enqueue or a wait. Unless it raises, it uses up ``names``."""
-        operation, used = operation or Operation(), set[tuple[str, str]]()
+        operation, used = operation or Operation(), set()
         try:
             self._note_call()
             self.check()
@@ -128,6 +127,13 @@ class Resume:
         self.report_echoes()
         record = operation.record
         self._catch_up((record.order or record.after) if record and record.listed else math.inf)
+
+    def try_prepare(self) -> bool:
+        """Do what ``prepare`` does if neither that nor ``read`` can block, and report whether it is done."""
+        if not self.checkpoints.in_memory() or self.transcript.echoed or self.sequencer.history.cursor:
+            return False
+        self.journal.load()
+        return True
 
     def read(self, record: Record) -> tuple[bytes, bytes]:
         """Return a record's value and output. This blocks."""
@@ -238,12 +244,18 @@ class Resume:
 
     async def offload(self, function: Callable[..., T], *args: Any) -> T:
         """Call a blocking function in a thread. The loop's default executor is not used, because the application can fill it."""
-        with self._lock:
-            executor = self._executor = self._executor or ThreadPoolExecutor(THREADS, "fairlane checkpoints")
-        context = contextvars.copy_context()
-        context.run(offloading_task.set, asyncio.current_task())
-        future = asyncio.get_running_loop().run_in_executor(executor, lambda: context.run(function, *args))
-        return await until_done(future, lambda: False)
+        call = ThreadCall(function, *args)
+        call.context.run(offloading_task.set, asyncio.current_task())
+        self._threads.start(call)
+        return await call.result()
+
+    async def flush_children(self) -> None:
+        """Send the children that tasks submit in this iteration of the event loop together."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._flushes:
+            self._flushes[loop] = ThreadCall(self.checkpoints.flush)
+            loop.call_soon(lambda: self._threads.start(self._flushes.pop(loop)))
+        await self._flushes[loop].result()
 
     def may_cancel_steps(self) -> bool:
         """Report whether cancelling the caller of a step cancels its function. A task group reacts to a suspension that way."""
@@ -272,7 +284,7 @@ class Resume:
             if not (raised or self.suspension or self.unawaited):
                 return
             self._closed = True
-        while not all(one.is_stranded() for one in self.sequencer.active.copy()):
+        while self._threads.running or not all(one.is_stranded() for one in self.sequencer.active.copy()):
             why = self._sink.peek()
             if why or not self.suspension:
                 self._give_up = min(self._give_up, clock() + PATIENCE)
@@ -313,9 +325,6 @@ class Resume:
         """Start no further operation."""
         with self._lock:
             self._closed = self._ended = True
-            executor, self._executor = self._executor, None
-        if executor:
-            executor.shutdown(wait=False)
 
 
 def used_twice(what: str, name: str) -> InvalidArgument:

@@ -11,7 +11,7 @@ import heapq
 import itertools
 import math
 import threading
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Callable, Generator
 
 from .._network._http import clock
@@ -51,7 +51,7 @@ class Sequencer:
         self.began = clock()
         self.changed = self.began  # when any operation last began or ended
         self._progressed = self.began  # when a step or a wait was last called or delivered
-        self._calls = Counter[str]()
+        self._calls: dict[str, int] = {}
         self._queue: list[tuple[int, int, Operation]] = []  # a heap; only the entries in _queued count
         self._queued: dict[Operation, int] = {}  # with their orders
         self._replaying: set[Operation] = set()  # the queued ones that an earlier attempt recorded
@@ -96,7 +96,7 @@ class Sequencer:
         if operation.type == STEP:
             parent, name = operation.parent, operation.name
             calls = parent.calls if parent else self._calls
-            calls[name] += 1
+            calls[name] = calls.get(name, 0) + 1
             operation.key = f"{calls[name]}.{key_hash(parent.key)}:{name}" if parent else f"{calls[name]}:{name}"
         if self.loaded:
             self._look_up(operation)

@@ -84,7 +84,10 @@ class Step:
     async def _settle(self) -> None:
         """Obtain the outcome, and wait for its turn."""
         operation, sequencer = self._operation, self._sequencer
-        await operation.call(self._begin)
+        if operation.loop and self._try_begin():
+            await asyncio.sleep(0)  # the handler's other branches call their operations first
+        else:
+            await operation.call(self._begin)
         while self._cancel_by:
             await sequencer.until(operation, self._cancellation_delay)
             await operation.call(self._begin_next_call)
@@ -105,6 +108,20 @@ class Step:
                 self._leave_limit()
         self._settled = True
         await sequencer.until(operation, sequencer.turn_delay)
+
+    def _try_begin(self) -> bool:
+        """Do what ``_begin`` does if that needs no thread, and report whether it is done."""
+        resume = self._resume
+        if not resume.try_prepare():
+            return False
+        record = self._operation.record
+        if record and record.type == STEP:
+            self._data, self._output = resume.read(record)
+            return True
+        if not record and (conditions := resume.checkpoints.try_begin_step()):
+            self._draining, self._limited = conditions
+            return True
+        return False
 
     def _begin(self) -> None:
         """Read the recorded outcome, or confirm that the function may run."""

@@ -35,16 +35,21 @@ class Wait:
         self._operation = resume.new_operation(WAIT, name, aio)
         self._operation.fields = fields
 
-    async def run(self, read: Callable[[Record], T], *, signal: str = "", sleep: str = "") -> T:
-        """Return what ``read`` does when the wait is over. On an older cluster, it immediately gets a record without an order."""
+    async def run(self, read: Callable[[Record], T], prefetch: Callable[[], bool], *, signal: str = "", sleep: str = "") -> T:
+        """Return what ``read`` does when the wait is over. On an older cluster, it immediately gets a record without an order.
+
+        ``prefetch`` takes what is in memory, and reports whether ``read`` then needs no request.
+        """
         resume, operation = self._resume, self._operation
         with resume.operation("sleep", [sleep] if sleep else (), operation):
             if operation.loop:
                 await asyncio.sleep(0)  # the waits of a race share a request, so that the cluster can order them
-            if await operation.call(self._begin):
+            is_over = resume.try_prepare() and operation.record and operation.record.order
+            if not is_over and await operation.call(self._begin):
                 await self._block()
             assert operation.record
-            value = await operation.call(read, operation.record)
+            is_ready = resume.checkpoints.in_memory() and prefetch()
+            value = read(operation.record) if is_ready else await operation.call(read, operation.record)
             await self._sequencer.until(operation, self._sequencer.turn_delay)
             if signal and not isinstance(value, SignalTimeout):
                 await self._check_signal(signal)
@@ -161,7 +166,8 @@ async def wait_for_signal(resume: Resume, name: str, timeout: Duration, annotati
             resume.suspend(Suspending(name, limit))
         return value
 
-    outcome = await Wait(resume, f"signal:{name}", {"timeoutMs": millis(limit)}, aio).run(read, signal=name)
+    wait = Wait(resume, f"signal:{name}", {"timeoutMs": millis(limit)}, aio)
+    outcome = await wait.run(read, lambda: resume.checkpoints.has_signal(name), signal=name)
     if isinstance(outcome, SignalTimeout):
         raise outcome
     return decode("signal", name, outcome, Any if annotation is None else annotation)
@@ -185,4 +191,4 @@ async def sleep(resume: Resume, name: str, given: Duration, *, aio: bool) -> Non
         if not record.order:
             raise FairlaneError("CLUSTER_TOO_OLD", "run.sleep needs format version 10; upgrade every node", code="FL1109")
 
-    await Wait(resume, f"sleep:{name}", {"timeoutMs": millis(max(length, MIN_TIMEOUT))}, aio).run(read, sleep=name)
+    await Wait(resume, f"sleep:{name}", {"timeoutMs": millis(max(length, MIN_TIMEOUT))}, aio).run(read, lambda: True, sleep=name)

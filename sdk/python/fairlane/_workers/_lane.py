@@ -191,6 +191,8 @@ class Lane:
         seconds = clock() - began
         if "success" not in report or claim.state is State.CUT:
             self._await_saves(claim)
+        if "suspend" not in report:
+            session.children.drop(claim.id)
         before = claims.returned(claim)
         if before is not State.HELD or ("success" not in report and (claim.why is Draining or claim.outage_stop)):
             return self._leave(claim, before)

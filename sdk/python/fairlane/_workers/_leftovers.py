@@ -44,7 +44,12 @@ class Leftovers:
 def _is_shared(thread: threading.Thread) -> bool:
     """Report whether a thread belongs to a client of ours, or to a pool whose calls _executors tracks."""
     owner = getattr(getattr(thread, "_target", None), "__module__", None) or type(thread).__module__
-    return owner in ("concurrent.futures.thread", "anyio._backends._asyncio", "fairlane._network._failover")
+    return owner in (
+        "concurrent.futures.thread",
+        "anyio._backends._asyncio",
+        "fairlane._network._failover",
+        "fairlane._resumption._threads",
+    )
 
 
 def _name(task: asyncio.Task[Any]) -> str:

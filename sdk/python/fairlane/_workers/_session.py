@@ -17,6 +17,7 @@ from .._network._book import Book, Ticket
 from .._network._core import Call, Core, Message, Scope, logger
 from .._network._http import clock, run
 from .._network._key import is_key_refusal
+from .._resumption._child_results import ChildCache
 from .._run import Cancelled, ClaimLost, Draining
 from ._forks import disown_at_fork
 from ._idle import IdleWatch
@@ -48,6 +49,7 @@ class Session:
         self.book = Book(self.id)
         enforce_after = worker._stop_within if worker._processes else math.inf
         self.claims = Claims(self.heartbeat, run_through_outages=worker._run_through_outages, enforce_after=enforce_after)
+        self.children = ChildCache()
         self.sender = Sender(self)
         self.scope = Scope(core.io, patient=True)  # all calls
         self.taking = Scope(core.io, patient=True)  # claims that wait
