@@ -103,6 +103,7 @@ var goodCalls = map[string]goodCall{
 	"JobService/EnqueueMany":      {`{"jobs":[{"kind":"k"}]}`, []string{"jobs", "jobs.kind"}, under("jobs.", newJobMost)},
 	"JobService/Get":              {`{"id":"1"}`, []string{"id"}, nil},
 	"JobService/Wait":             {`{"id":"1"}`, []string{"id"}, nil},
+	"ResultService/WaitResults":   {`{"ids":["1"]}`, []string{"ids"}, nil},
 	"JobService/List":             {`{}`, nil, merged(under("filter.", filterMost), map[string]int{"queue_prefix": 128})},
 	"JobService/CancelMany":       {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
 	"JobService/RetryMany":        {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},

@@ -39,6 +39,7 @@ var widely = [][2]string{
 	{"JobService/Get", `{"id":"{job}"}`},
 	{"JobService/Get", `{"id":"{failed}"}`},
 	{"JobService/Wait", `{"id":"{failed}"}`},
+	{"ResultService/WaitResults", `{"ids":["{failed}"]}`},
 	{"JobService/Why", `{"id":"{job}"}`},
 	{"JobService/Why", `{"id":"{failed}"}`},
 	{"JobService/WatchJob", `{"id":"{failed}"}`},

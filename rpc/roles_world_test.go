@@ -156,6 +156,7 @@ var aboutThings = map[string]string{
 	"JobService/EnqueueMany":              `{"jobs":[{"kind":"k","queue":"spare","user":"{user}"}],"all_or_nothing":true}`,
 	"JobService/Get":                      `{"id":"{held}"}`,
 	"JobService/Wait":                     `{"id":"{held}"}`,
+	"ResultService/WaitResults":           `{"ids":["{failed}"]}`,
 	"JobService/List":                     `{"filter":{"id_prefix":"{held}"}}`,
 	"ExportService/ExportJobs":            `{"filter":{"id_prefix":"{held}"}}`,
 	"JobService/Cancel":                   `{"id":"{job}"}`,
