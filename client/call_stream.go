@@ -22,6 +22,7 @@ type streamCall struct {
 	call       fairlanev1.WorkCall
 	bytes      int  // about the size of the call in a message
 	once       bool // a heartbeat: it overtakes the others, waits for no stream, and is not sent again in another one
+	resumes    bool // a save or children: it is sent alone unless the current stream accepts it
 	waits      *fairlanev1.ClaimRequest
 
 	id          uint64
@@ -105,6 +106,8 @@ const (
 	// streamMost bytes of one call. A larger one is sent alone: a proxy may refuse it, and that must
 	// not end the stream of all others.
 	streamMost = 512 << 10
+	// maxOpenForSaves leaves room for the numbered calls among the 4,096 that a stream can have open.
+	maxOpenForSaves = 2048
 	// keptQueue is how long a queue may be for its memory to be kept.
 	keptQueue = 4096
 )
@@ -113,20 +116,21 @@ const (
 // being sent share the next message. When a stream ends, its unanswered calls are sent again on the next
 // one, with the same numbers.
 //
-// Open calls are bounded by the numbers of the session (bookWindow), plus one heartbeat and one piece of
+// Open calls are bounded by the numbers of the session (bookWindow), plus maxOpenForSaves, one heartbeat and one piece of
 // output. Safe for many goroutines. Lock book.mu before mu, never the other way round.
 type callStream struct {
 	session *workerSession
 	poke    chan struct{} // something is to be written
 
-	mu     sync.Mutex
-	unary  bool // calls are sent alone
-	stands bool // a stream does, as far as is known
-	last   uint64
-	open   map[uint64]*streamCall // unanswered
-	queue  []*streamCall          // open, and to be written in this order
-	settle []uint64               // claims that the cluster is to be asked to answer
-	at     *node                  // where the stream stands, or is to stand; nil: not yet known
+	mu      sync.Mutex
+	unary   bool // calls are sent alone
+	stands  bool // a stream does, as far as is known
+	resumes bool // the stream that stands accepts saves and children
+	last    uint64
+	open    map[uint64]*streamCall // unanswered
+	queue   []*streamCall          // open, and to be written in this order
+	settle  []uint64               // claims that the cluster is to be asked to answer
+	at      *node                  // where the stream stands, or is to stand; nil: not yet known
 	// stopWatch ends workerSession.watchClaims, which runs while calls are sent alone; nil: it does not.
 	stopWatch context.CancelFunc
 }
@@ -156,7 +160,7 @@ func (c *callStream) suspect() {
 func (c *callStream) submit(e *streamCall) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.unary || e.bytes > streamMost || e.once && !c.stands {
+	if c.unary || e.bytes > streamMost || e.once && !c.stands || e.resumes && (!c.resumes || len(c.open) >= maxOpenForSaves) {
 		return false
 	}
 	c.last++
@@ -283,7 +287,7 @@ func (c *callStream) overdue() bool {
 func (c *callStream) again(why error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stands = false
+	c.stands, c.resumes = false, false
 	c.settle = c.settle[:0]
 	c.queue = c.queue[:0]
 	for _, e := range c.open {
@@ -291,6 +295,10 @@ func (c *callStream) again(why error) {
 		case e.once:
 			delete(c.open, e.id)
 			e.done <- streamCallEnd{err: why}
+			continue
+		case e.resumes:
+			delete(c.open, e.id)
+			e.done <- streamCallEnd{err: errUnary}
 			continue
 		case e.written:
 			e.k.unknown, e.written, e.due = true, false, instant{}
@@ -321,10 +329,10 @@ func (c *callStream) goUnary(ctx context.Context) {
 }
 
 // goStreaming sends everything over the stream from now on.
-func (c *callStream) goStreaming() {
+func (c *callStream) goStreaming(resumes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unary, c.stands = false, true
+	c.unary, c.stands, c.resumes = false, true, resumes
 	if c.stopWatch != nil {
 		c.stopWatch()
 		c.stopWatch = nil

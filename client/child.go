@@ -161,7 +161,6 @@ func (r *resumption) adopt(children []wantedChild) {
 	for _, child := range children {
 		if got = got && child.id != 0; got {
 			r.unwaited[child.id] = child.name
-			delete(r.ended, child.id) // it may have been retried
 		} else {
 			delete(r.completed, checkpointKey{CheckpointChild, child.name})
 		}
@@ -226,6 +225,9 @@ func (r *resumption) sendChildren(ctx context.Context, children []*wantedChild, 
 		}
 		r.mu.Lock()
 		r.mayWait = true
+		for _, id := range res.GetIds() {
+			delete(r.ended, JobID(id)) // it may have been retried
+		}
 		r.mu.Unlock()
 		added := min(len(res.GetIds()), len(batch))
 		for i, id := range res.GetIds()[:added] {

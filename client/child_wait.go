@@ -101,6 +101,7 @@ func awaitChildren[R, T any](ctx context.Context, r *resumption, children []Chil
 	}
 	wait := &fairlanev1.NewWait{Name: fmt.Sprintf("children:%d+%d+%d", ids[0], len(ids), sum), Children: ids}
 	err = r.wait(ctx, wait, func(ctx context.Context, over bool) error {
+		r.forgetUnsuccessful(wait)
 		ended, err := endedChildren(ctx, r, children, ids, over)
 		if err == nil {
 			values, err = open(ctx, ended)
@@ -110,10 +111,25 @@ func awaitChildren[R, T any](ctx context.Context, r *resumption, children []Chil
 	return values, err
 }
 
+// forgetUnsuccessful makes a wait read its unsuccessful children again, because they can have been
+// repaired since they were prefetched. A wait that ended in an earlier attempt need not.
+func (r *resumption) forgetUnsuccessful(wait *fairlanev1.NewWait) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if rec := r.records[checkpointKey{checkpointWait, wait.GetName()}]; rec.order == rec.listed.GetOrder() {
+		return
+	}
+	for _, id := range wait.GetChildren() {
+		if r.ended[JobID(id)].GetState() != StateSucceeded {
+			delete(r.ended, JobID(id))
+		}
+	}
+}
+
 // endedChildren reads the children, whose distinct IDs are ids. over says that they have ended.
 func endedChildren[R any](ctx context.Context, r *resumption, children []Child[R], ids []uint64, over bool) ([]*JobInfo, error) {
+	ids = r.unreadOf(ids)
 	r.mu.Lock()
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return r.ended[JobID(id)] != nil })
 	probe := !over && r.mayWait && len(ids) > 1
 	r.mu.Unlock()
 	if probe { // results that a suspension would throw away can be large
@@ -121,7 +137,12 @@ func endedChildren[R any](ctx context.Context, r *resumption, children []Child[R
 			return nil, err
 		}
 	}
-	if err := r.readChildren(ctx, ids, true); err != nil {
+	if len(ids) > 0 {
+		if err := r.prefetch(ctx, ids[0]); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.readChildren(ctx, r.unreadOf(ids), true); err != nil {
 		return nil, err
 	}
 	r.mu.Lock()
@@ -135,6 +156,13 @@ func endedChildren[R any](ctx context.Context, r *resumption, children []Child[R
 		ended[i] = proto.CloneOf(r.ended[child.ID])
 	}
 	return ended, nil
+}
+
+// unreadOf returns the IDs that are not in ended.
+func (r *resumption) unreadOf(ids []uint64) []uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return r.ended[JobID(id)] != nil })
 }
 
 // readChildren returns a *suspension if one of the children is unfinished. With results, it adds the

@@ -33,6 +33,7 @@ type Client struct {
 	repairs atomic.Bool // it is known to support repairs, callbacks and chains
 	shared  *Producer   // of Enqueue; nil: each job has a call of its own
 	outages outages
+	waits   sharedWaits
 
 	enqueueLayers []layer[[]*OutgoingJob]
 	handlerLayers []layer[JobMeta]
@@ -79,7 +80,7 @@ type Config struct {
 	// default uses persistent HTTP/1.1 connections for unary RPCs, which is fastest, and HTTP/2 for
 	// streams. If it is set, the FAIRLANE_TLS_* environment variables are ignored.
 	//
-	// If its Transport is not an *http.Transport, such as a tracing wrapper, Enqueue calls are not
+	// If its Transport is not an *http.Transport, such as a tracing wrapper, enqueues and waits are not
 	// batched: each one sends its own request with its own context.
 	HTTPClient *http.Client
 	// TLSCAFile is the PEM file of the cluster's certificate authority (CA), which replaces the

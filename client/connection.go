@@ -32,12 +32,13 @@ var errLate = errors.New("fairlane: a request on the stream timed out")
 
 // connection is one stream at one node. One goroutine reads it and another writes it.
 type connection struct {
-	target *node
-	stream *connect.BidiStreamForClientSimple[fairlanev1.WorkRequest, fairlanev1.WorkResponse]
-	leader string // another node leads
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	all    sync.WaitGroup
+	target  *node
+	stream  *connect.BidiStreamForClientSimple[fairlanev1.WorkRequest, fairlanev1.WorkResponse]
+	leader  string // another node leads
+	resumes bool   // the leader accepts saves and children
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	all     sync.WaitGroup
 }
 
 // dial opens a stream at a node and waits until it stands. The connection has to be closed.
@@ -77,7 +78,7 @@ func (k *connection) begin(c *callStream) (err error) {
 	if err != nil {
 		return err
 	}
-	k.leader = answer.GetLeaderUrl()
+	k.leader, k.resumes = answer.GetLeaderUrl(), answer.GetResumeCalls()
 	return nil
 }
 
@@ -199,7 +200,7 @@ func (c *callStream) run(ctx context.Context) {
 			client.streams.stood.Store(true)
 			began := client.clock.now()
 			again = again || !c.streaming()
-			c.goStreaming()
+			c.goStreaming(k.resumes)
 			if again {
 				poke(c.session.news) // nobody watched the claims in between
 			}

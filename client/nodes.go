@@ -43,6 +43,7 @@ type node struct {
 	fairlanev1connect.ExportServiceClient
 	fairlanev1connect.ResumeServiceClient
 	fairlanev1connect.StepLimitServiceClient
+	fairlanev1connect.ResultServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -160,6 +161,7 @@ func (n *nodes) newNode(base string) *node {
 	one.DependencyServiceClient = fairlanev1connect.NewDependencyServiceClient(client, base, wireOptions)
 	one.ResumeServiceClient = fairlanev1connect.NewResumeServiceClient(client, base, wireOptions)
 	one.StepLimitServiceClient = fairlanev1connect.NewStepLimitServiceClient(client, base, wireOptions)
+	one.ResultServiceClient = fairlanev1connect.NewResultServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }

@@ -154,7 +154,7 @@ func (r *resumption) callWait(ctx context.Context, name string) *operation {
 func (r *resumption) beginWait(ctx context.Context, op *operation, wait *fairlanev1.NewWait) error {
 	wait.After, wait.Parent, wait.IdleMs = op.after, op.parentKey(), op.idle.Milliseconds()
 	r.mu.Lock()
-	over := op.queued
+	over, awaits := op.queued, len(wait.GetChildren()) > 0 && r.isAlone(op) && !r.isReleasing()
 	r.mu.Unlock()
 	if over {
 		return nil
@@ -170,9 +170,18 @@ func (r *resumption) beginWait(ctx context.Context, op *operation, wait *fairlan
 		r.reopening.leave()
 	}
 	waits := append(pollsOf(others[max(len(others)+1-maxWaits, 0):]), wait)
-	return r.sendPatiently(ctx, &fairlanev1.SaveCheckpointsRequest{Waits: waits}, func(*fairlanev1.SaveCheckpointsResponse) {
-		r.setBlocked(op, !op.queued)
-	})
+	req := &fairlanev1.SaveCheckpointsRequest{Waits: waits, AwaitChildren: awaits}
+	return r.sendPatiently(ctx, req, func(*fairlanev1.SaveCheckpointsResponse) { r.setBlocked(op, !op.queued) })
+}
+
+// isAlone reports whether nothing is open but an operation and the steps around it. r.mu is held.
+func (r *resumption) isAlone(op *operation) bool {
+	for ; op != nil; op = op.parent {
+		if r.scopeOf(op).open > 1 {
+			return false
+		}
+	}
+	return true
 }
 
 func pollsOf(records []*record) (waits []*fairlanev1.NewWait) {

@@ -79,6 +79,11 @@ type resumption struct {
 	reopening, showing  gate // see beginWait and showSkipped
 	unread              bool // the job has checkpoints that are not in saved; loading guards it
 
+	// fetching guards the sorted IDs that prefetch has not read, and the ID of its latest read.
+	fetching  gate
+	unfetched []uint64
+	fetched   uint64
+
 	mu          sync.Mutex
 	saved       map[checkpointKey]*fairlanev1.JobCheckpoint
 	completed   map[checkpointKey]bool // the steps and children of this attempt
@@ -117,7 +122,7 @@ type resumption struct {
 func newResumption(attempt context.Context, client *Client, cluster testhook.Checkpoints, job *JobMeta) *resumption {
 	r := &resumption{
 		client: client, cluster: cluster, job: job.ID, user: job.User, cost: job.actual, attempt: attempt, session: context.Background(),
-		loading: make(gate, 1), confirming: make(gate, 1), reopening: make(gate, 1), showing: make(gate, 1),
+		loading: make(gate, 1), confirming: make(gate, 1), reopening: make(gate, 1), showing: make(gate, 1), fetching: make(gate, 1),
 		slot: cmp.Or(job.resume, &resumeSlot{}), logger: defaultLogger, pace: goroutinePace, halted: make(chan struct{}),
 		saved: map[checkpointKey]*fairlanev1.JobCheckpoint{}, completed: map[checkpointKey]bool{}, cursors: map[string]cursor{},
 		unwaited: map[JobID]string{}, ended: map[JobID]*JobInfo{}, sizes: map[checkpointKey]int{}, returned: map[uint64]bool{},
@@ -240,6 +245,7 @@ func (r *resumption) load(ctx context.Context) error {
 	defer r.mu.Unlock()
 	r.unread = false
 	r.index(r.saved)
+	r.noteStored()
 	for key, c := range r.saved {
 		r.countBytes(key, len(c.GetValue())+len(c.GetOutput()))
 	}
@@ -329,6 +335,9 @@ func (s *resumeSlot) close(err error) error {
 	r.closed = true
 	r.halt()
 	suspended, err := r.suspended, cmp.Or(r.aborted, err)
+	if suspended != nil && r.claim != nil {
+		r.claim.lane.session.children.put(r.job, r.ended)
+	}
 	r.unlock()
 	r.releaseWrites()
 	switch {

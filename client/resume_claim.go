@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -16,6 +17,7 @@ func (c *claim) newResumption() *resumption {
 	r := newResumption(c.ctx, l.client, claimCheckpoints{c}, &c.raw.JobMeta)
 	r.session, r.lease, r.unread, r.mayWait = l.ctx, c.lease, c.resume.stored, c.resume.unfinishedChildren
 	r.claim, r.logger = c, l.logger
+	r.noteEnded(l.children.take(r.job))
 	return r
 }
 
@@ -57,7 +59,11 @@ func sendForClaim[Req, Res any](ctx context.Context, c *claim, method service[Re
 	if poll, ok := any(req).(*fairlanev1.AwaitStepsRequest); ok {
 		k.limit += time.Duration(poll.GetWaitMs()) * time.Millisecond
 	}
-	res, err := do(ctx, k, method, func(bool) *Req { return req })
+	answer, streamed, err := l.carryResumeCall(ctx, k, req)
+	res, _ := answer.(*Res)
+	if !streamed {
+		res, err = do(ctx, k, method, func(bool) *Req { return req })
+	}
 	if err == nil {
 		return res, nil
 	}
@@ -72,6 +78,28 @@ func sendForClaim[Req, Res any](ctx context.Context, c *claim, method service[Re
 		return nil, ErrCancelled
 	}
 	return nil, err
+}
+
+// carryResumeCall sends a save or children over the stream, if that is possible.
+func (l *workerSession) carryResumeCall(ctx context.Context, k *call, request any) (response any, streamed bool, err error) {
+	if ctx.Err() != nil {
+		return nil, false, nil
+	}
+	e := l.streamCall(k)
+	switch req := request.(type) {
+	case *fairlanev1.SaveCheckpointsRequest:
+		e.call.Call = &fairlanev1.WorkCall_Save{Save: req}
+	case *fairlanev1.EnqueueChildrenRequest:
+		e.call.Call = &fairlanev1.WorkCall_Children{Children: req}
+	default:
+		return nil, false, nil
+	}
+	e.resumes, e.bytes = true, smallCall+proto.Size(&e.call)
+	answer, streamed, err := l.callStream.carry(ctx, e)
+	if save := answer.GetSave(); save != nil {
+		return save, streamed, err
+	}
+	return answer.GetChildren(), streamed, err
 }
 
 // until returns a context that is also done when other is.

@@ -62,6 +62,7 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 	}
 	r.noteConfirmed(sent)
 	r.acceptGrant(res.GetGrant())
+	r.noteEnded(res.GetChildren())
 	r.replay.CompareAndSwap(false, res.GetReplay())
 	r.mustRelease = r.mustRelease || res.GetRelease()
 	r.slot.renewed.CompareAndSwap(false, res.GetRenewed())

@@ -80,7 +80,7 @@ type TaskHandle[R any] struct{ *Handle }
 // Wait blocks until the job finishes and returns its result. If the job did not succeed, the error
 // is a [*JobError] that matches [ErrFailed], [ErrTimedOut] or [ErrCancelled].
 func (h *TaskHandle[R]) Wait(ctx context.Context) (R, error) {
-	job, err := h.client.waitSealed(ctx, h.ID)
+	job, err := h.client.waitResult(ctx, h.ID)
 	if err == nil {
 		err = h.client.openResult(ctx, job) // the arguments can be large, and are not needed
 	}

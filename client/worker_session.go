@@ -29,6 +29,7 @@ type workerSession struct {
 	sender     *sender
 	callStream *callStream
 	list       []*lane
+	children   childCache
 	idleWatch  *idleWatch // nil without ExitWhenIdle
 
 	values context.Context // what handlers inherit from Run's context: its values, not its end
