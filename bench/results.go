@@ -150,7 +150,7 @@ func (l resultLoad) args() any {
 	if l.kind != kindPrompt {
 		return l.size
 	}
-	const contentBytes = 940 // with its keys and escapes, a message has about 1 KiB of JSON
+	const contentBytes = 967 // with its keys and escapes, a message has about 1 KiB of JSON
 	chat := make([]map[string]string, l.size)
 	for i := range chat {
 		chat[i] = map[string]string{"role": "user", "content": chatText(uint64(i), contentBytes)}
