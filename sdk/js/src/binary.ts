@@ -96,14 +96,12 @@ export function toBinary(method: string, request: Json, hasFormat9: () => boolea
   const types = methods[method],
     jobs = request["jobs"] ?? [request["job"]];
   if (!types || !Array.isArray(jobs) || !jobs.some(isLarge)) return undefined;
-  const size = measure(types.request, request);
-  if (size === Infinity) return undefined;
+  if (measure(types.request, request) === Infinity) return undefined;
   if (measure(firstMethods[method]!.request, request) === Infinity && !hasFormat9()) return undefined;
   const writer = new Writer(0);
   writer.add(types.request, request);
   return { bytes: writer.bytes as Binary["bytes"], decode: (bytes) => decode(types.response, bytes) };
 }
 
-// Binary data is base64 by now, which is cheap to encode as JSON, but not to decode.
 const isLarge = (job: { json?: string; data?: string } | undefined): boolean =>
   ((job?.json ?? job?.data)?.length ?? 0) >= minBytes;

@@ -72,7 +72,10 @@ export interface ClientOptions {
   store?: Store;
   /** Runs around every enqueue, and around the handlers of this client's workers. The first is the outermost. */
   middleware?: readonly Middleware[];
-  /** Sends the requests. Defaults to node:http in Node, and to the global fetch elsewhere. */
+  /**
+   * Sends the requests. Defaults to node:http in Node, and to the global fetch elsewhere. It gets only JSON,
+   * and a request for each of a worker's steps, which is slower for large payloads and quick steps.
+   */
   fetch?: typeof fetch;
   /** Receives log messages from the client and its workers. By default, warnings go to the console. */
   logger?: Logger;

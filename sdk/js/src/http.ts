@@ -37,8 +37,8 @@ export function nodeFetch(
   const agents = [plain, secure, local];
   onAbort(closed, () => agents.forEach((agent) => agent.destroy()));
 
-  const open = (url: string, { method, headers, signal }: Call): ClientRequest => {
-    const options = { method, headers, signal },
+  const open = (url: string, { method, headers }: Call): ClientRequest => {
+    const options = { method, headers },
       socket = socketPath(url);
     if (socket) {
       const at = socket.lastIndexOf("/fairlane.v1.");
@@ -61,6 +61,9 @@ export function nodeFetch(
     new Promise((resolve, reject) => {
       const { body, signal } = call;
       const request = open(url, call);
+      // This costs less than Node's own option, which adds several listeners to the request.
+      const abort = () => request.destroy(new Error("the request was aborted", { cause: signal.reason }));
+      request.on("close", onAbort(signal, abort));
       let peer: Peer = {},
         connecting = false;
       request.on("socket", (socket) => {

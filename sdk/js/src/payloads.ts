@@ -28,7 +28,7 @@ const maxReferenceBytes = 1024;
 const mark = "\0fls";
 const utf8 = new TextEncoder();
 const referenceStart = utf8.encode(mark + "{");
-const strictUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+export const strictUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Payloads applies a client's codec and store to the messages of the API. */
 export class Payloads {
@@ -88,6 +88,11 @@ export class Payloads {
         cause,
       });
     }
+  }
+
+  /** keeps reports that sealResult and openResult would return a value as it is. */
+  keeps(value: Uint8Array): boolean {
+    return !this.active && value[0] !== referenceStart[0];
   }
 
   /** `maxInline` lowers the store's threshold. */

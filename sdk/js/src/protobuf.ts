@@ -26,6 +26,8 @@ const varint = 0,
   delimited = 2,
   fixed32 = 5;
 
+const maxCharacterBytes = 4;
+
 const isText = (type: Type): boolean => type === "string" || type === "bytes" || type === "base64";
 
 /** Message describes the fields that the SDK uses. Others are skipped when they are received. */
@@ -211,10 +213,12 @@ export class Writer {
     }
   }
 
-  /** text reserves space for the worst case, because counting the bytes takes half as long as writing them. */
-  private text(value: string, encoding: "utf8" | "base64"): void {
-    this.reserve((encoding === "utf8" ? 3 : 1) * value.length);
-    if (value) this.length += this.buffer.write(value, this.length, encoding);
+  /** text guesses the size, because counting the bytes takes about as long as writing them. */
+  private text(value: string, encoding: "utf8" | "base64", bytesPerUnit = 1.25): void {
+    this.reserve(Math.ceil(bytesPerUnit * value.length) + maxCharacterBytes);
+    const end = this.length + this.buffer.write(value, this.length, encoding);
+    if (end + maxCharacterBytes <= this.buffer.length) this.length = end;
+    else this.text(value, encoding, 3);
   }
 
   private varint(value: number): void {

@@ -21,7 +21,7 @@ interface Waiter {
 
 /** Results lets the waits of one client share long polls of ResultService.WaitResults. */
 export class Results {
-  private groups: Group[] = [];
+  private readonly groups: Group[] = [];
   private unsupportedUntil = 0;
 
   constructor(private readonly link: Link) {}

@@ -36,7 +36,7 @@ export const requestBytes = (job: Json): number => utf8Length(JSON.stringify(job
 /** maxRequestBytes is at least requestBytes, and does not read a large payload. */
 export function maxRequestBytes(job: Json): number {
   const { json = "", data = "" } = job as { json?: string; data?: string };
-  if (json.length + data.length < 4096) return requestBytes(job);
+  if (json.length + data.length < 256) return requestBytes(job);
   // A character of JSON takes at most three bytes, even when it is escaped again.
   return requestBytes({ ...job, json: "", data: "" }) + 3 * json.length + data.length;
 }

@@ -1,7 +1,7 @@
 import { decode } from "./json.js";
 import { jobOptions, type EnqueueOptions } from "./options.gen.js";
 import { decodeOptions, defined } from "./options.js";
-import { bytesOf } from "./payloads.js";
+import { bytesOf, strictUTF8 } from "./payloads.js";
 import type { TraceContext } from "./trace.js";
 import { fromBase64, type Json } from "./wire.js";
 
@@ -304,7 +304,7 @@ function recordJSON(this: JobInfo): object {
 export function resultOf(bytes: Uint8Array): unknown {
   if (bytes.length === 0) return undefined;
   try {
-    return decode(new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes));
+    return decode(strictUTF8.decode(bytes));
   } catch {
     return bytes;
   }

@@ -396,7 +396,7 @@ export function noAnswer(url: string, error: unknown): Failure {
   const seen = new Set<unknown>();
   for (let e = error as NodeError | undefined; e && !seen.has(e); e = e.cause) {
     seen.add(e);
-    code = e.errors?.[0]?.code ?? e.code ?? code;
+    code = String(e.errors?.[0]?.code ?? e.code ?? code); // a DOMException has a number
     unsent ||= e.unsent === true;
     // The AggregateError for a name with several addresses has no message of its own.
     words = e.errors?.map((one) => one.message).join("; ") || e.message || words;

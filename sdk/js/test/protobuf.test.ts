@@ -35,6 +35,12 @@ test("protobuf: integers and lengths survive at every boundary", () => {
     const ids = [(1n << bits) - 1n, (1n << bits) % (1n << 64n), (1n << (bits % 64n)) + 1n].map(String);
     assert.deepEqual(decode(message, encode({ ids })), { ids });
   }
+  for (const letter of ["ä", "東", "😀"]) {
+    for (let count = 250; count < 700; count++) {
+      const fields = { inner: { text: letter.repeat(count) }, last: -1 };
+      assert.deepEqual(decode(message, encode(fields)), fields);
+    }
+  }
   for (const boundary of [128, 1024, 1 << 14, 1 << 21]) {
     for (let size = boundary - 6; size <= boundary; size++) {
       const fields = { inner: { text: "x".repeat(size) }, last: 1 };

@@ -109,6 +109,19 @@ test("a wrong address is named as such", async (t) => {
   }
 });
 
+test("an abort during a request throws the signal's reason", async (t) => {
+  for (const method of ["get", "wait", "ended"] as const) {
+    const stop = new AbortController();
+    await using client = new Client({
+      endpoints: await serve(
+        t,
+        http.createServer(() => stop.abort()),
+      ),
+    });
+    await assert.rejects(client.job("1")[method](stop), (error) => error === stop.signal.reason);
+  }
+});
+
 test("an endless response is cut off", async (t) => {
   const block = Buffer.alloc(1 << 20, " ");
   const endless = http.createServer((_, res) => res.on("drain", () => res.write(block)).write(block));

@@ -69,8 +69,7 @@ export async function execute(
     if (running.resumes) await running.settle();
     const bytes = "handler" in handling ? encoded(returned, task?.result, running) : (returned as Uint8Array);
     running.checkOutput();
-    // Without a codec or a store, sealResult only rejects bytes that look like a reference, which starts with NUL.
-    const seal = payloads && (payloads.active || bytes[0] === 0);
+    const seal = payloads && !payloads.keeps(bytes);
     const sealed = seal ? await payloads.sealResult(bytes).catch(discard) : bytes;
     result = payloads ? withinLimit(sealed) : sealed;
   };

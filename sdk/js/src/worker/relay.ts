@@ -1,4 +1,4 @@
-import { fromBody, isKeyRefusal, judge, type ErrorBody } from "../errors.js";
+import { fromBody, isKeyRefusal, judge } from "../errors.js";
 import { Live } from "../live.js";
 import { measure } from "../protobuf.js";
 import { afterTurn, onAbort } from "../time.js";
@@ -20,6 +20,7 @@ const kinds: Record<string, Relayed["kind"]> = {
 export class Relay {
   private readonly open = new Live<number, (answer: Json | undefined) => void>();
   private readonly unsent: Relayed[] = [];
+  private readonly pending = new WeakMap<AbortSignal, Set<(error: unknown) => void>>();
   private last = 0;
 
   constructor(private readonly send: (m: ToThread) => void) {}
@@ -32,11 +33,11 @@ export class Relay {
         request = kind === "children" ? withPriorities(given) : given;
       if (!kind || measure(resumeRequests[kind], request) > maxBytes) return resolve(undefined);
       const id = ++this.last,
-        unlisten = onAbort(signal, () => reject(signal.reason));
+        pending = this.pendingOf(signal).add(reject);
       this.open.set(id, (answer) => {
-        unlisten();
+        pending.delete(reject);
         if (!answer?.["error"]) return resolve(answer?.[kind] as Json | undefined);
-        const error = fromBody(answer["error"] as ErrorBody),
+        const error = fromBody(answer["error"]),
           isOld = error.reason === "CLUSTER_TOO_OLD" || error.reason === "UNKNOWN_METHOD";
         if (judge(error.reason) !== "final" || isKeyRefusal(error) || isOld) resolve(undefined);
         else reject(error);
@@ -46,6 +47,15 @@ export class Relay {
       if ((step?.durationMs ?? 0) > quickMs) this.flush();
       else if (this.unsent.length === 1) afterTurn(this.flush);
     });
+  }
+
+  /** pendingOf returns the calls that a signal rejects. It ends with its attempt, so one listener serves all steps. */
+  private pendingOf(signal: AbortSignal): Set<(error: unknown) => void> {
+    if (!this.pending.has(signal)) {
+      this.pending.set(signal, new Set());
+      onAbort(signal, () => this.pendingOf(signal).forEach((reject) => reject(signal.reason)));
+    }
+    return this.pending.get(signal)!;
   }
 
   accept(all: RelayedAnswer[]): void {

@@ -29,7 +29,7 @@ import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
 import type { Registered } from "./register.js";
 import { report, type Failure } from "./report.js";
-import { jobOf } from "./work.js";
+import { identityOf } from "./work.js";
 
 /** transitMs is how old the remaining time of a grant is assumed to be. */
 const transitMs = 250;
@@ -511,7 +511,7 @@ export class WorkerSession {
         t: "log",
         level: refused.reason === "CANCELLED" ? "debug" : "warn",
         message: "job outcome rejected",
-        details: { job: jobOf(claim.job)["id"], fence: claim.fence, why: refused.message },
+        details: { job: identityOf(claim.job)["id"], fence: claim.fence, why: refused.message },
       });
     }
     if (replaced && !refused) this.tell(rejectionLine(claim, replaced));
@@ -661,7 +661,7 @@ export class WorkerSession {
 
   private event(kind: WorkerEvent["kind"], claim: Claim, why?: string): void {
     if (!this.config.observed) return;
-    const { id, attempt } = jobOf(claim.job) as { id: string; attempt?: number };
+    const { id, attempt } = identityOf(claim.job) as { id: string; attempt?: number };
     this.tell({ t: "event", event: { kind, job: id, fence: claim.fence, attempt, why } });
   }
 }

@@ -107,8 +107,10 @@ export class WorkStream {
       connection.on("error", (error) => fail(noAnswer(url, error)));
       stream.on("error", (error) => fail(noAnswer(url, error)));
       stream.on("close", () => fail(noAnswer(url, new Error("the node closed the stream"))));
-      // A copy, because the jobs in a message are passed to the main thread with their whole buffer.
-      const frames = new Frames((bytes) => decode(workResponse, new Uint8Array(bytes)));
+      // Jobs are passed to the main thread with their whole buffer, so a small part of one is copied.
+      const frames = new Frames((bytes) =>
+        decode(workResponse, 2 * bytes.length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes)),
+      );
       let status = 0,
         stands = false,
         words = "";

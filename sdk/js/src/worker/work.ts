@@ -211,6 +211,12 @@ const job = new Message({
   replayRecords: [55, "int32"],
 });
 
+const identity = new Message({ id: [1, "uint64"], attempt: [10, "int32"] });
+
+/** identityOf decodes only a job's ID and attempt, without a pass over its payload. */
+export const identityOf = (claimed: ClaimedJob): Json =>
+  ArrayBuffer.isView(claimed) ? decode(identity, claimed) : claimed;
+
 export function jobOf(claimed: ClaimedJob): Json {
   if (!ArrayBuffer.isView(claimed)) return claimed;
   const decoded = decode(job, claimed);

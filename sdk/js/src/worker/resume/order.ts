@@ -7,11 +7,12 @@ const patienceMs = 100;
 /** maxTimerMs is the longest timer around several operations that a replay waits for. */
 const maxTimerMs = 60_000;
 
-/** afterMicrotasks resolves when no microtask is left. Fake timers replace nextTick, and mark it with a clock. */
-async function afterMicrotasks(): Promise<void> {
-  await Promise.resolve();
-  await new Promise((resolve) =>
-    "clock" in Reflect.get(process, "nextTick") ? setImmediate(resolve) : process.nextTick(resolve),
+const resolved = Promise.resolve();
+
+/** afterMicrotasks calls f when no microtask is left. Fake timers replace nextTick, and mark it with a clock. */
+function afterMicrotasks(f: () => void): void {
+  void resolved.then(() =>
+    "clock" in Reflect.get(process, "nextTick") ? setImmediate(f) : process.nextTick(f),
   );
 }
 
@@ -68,7 +69,7 @@ export class Sequencer {
   /** touch notes that the handler is active. */
   touch(): void {
     this.busyAt = this.activeAt = performance.now();
-    if (!this.isReacting) void afterMicrotasks().then(() => (this.isReacting = false));
+    if (!this.isReacting) afterMicrotasks(() => (this.isReacting = false));
     this.isReacting = true;
     this.wake();
   }
@@ -119,7 +120,7 @@ export class Sequencer {
   /** turn resolves when the handler has reacted to everything so far. */
   turn(): Promise<void> {
     // Advancing a fake's clock runs a handler as far as it can go without I/O.
-    return this.isFake ? afterMicrotasks() : new Promise((resolve) => setImmediate(resolve));
+    return new Promise((resolve) => (this.isFake ? afterMicrotasks(resolve) : setImmediate(resolve)));
   }
 
   private insert(outcome: Outcome): void {

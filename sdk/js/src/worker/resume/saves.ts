@@ -91,6 +91,10 @@ export class Saves {
     return this.mustRelease || (this.backend.drain?.aborted ?? false);
   }
 
+  get isConfirmed(): boolean {
+    return performance.now() - this.confirmedAt < this.backend.leaseMs / 3;
+  }
+
   private stamp(): { sequence: number; steps: StepCounts | undefined } {
     return { sequence: ++this.sequence, steps: this.grants.report() };
   }
@@ -110,8 +114,7 @@ export class Saves {
    * second time, because the worker can also freeze during the request.
    */
   async confirmClaim(): Promise<void> {
-    const isRecent = () => performance.now() - this.confirmedAt < this.backend.leaseMs / 3;
-    for (let tries = 0; tries < 2 && !isRecent(); tries++)
+    for (let tries = 0; tries < 2 && !this.isConfirmed; tries++)
       await (this.confirming ??= this.send({ startsStep: true }).finally(
         () => (this.confirming = undefined),
       ));
@@ -136,7 +139,6 @@ export class Saves {
 
   /** sealOutput never throws, because a step's value is worth more than its output. */
   async sealOutput(name: string, output: Uint8Array | undefined): Promise<string | undefined> {
-    if (output?.length === 0) return undefined;
     let why = "the maximum is 256 KiB, or 16 MiB with a store for large values";
     try {
       const sealed = output && (await this.seal(`output ${name}`, output));
@@ -154,7 +156,7 @@ export class Saves {
   async store(checkpoint: NewCheckpoint, waits?: NewWait[]): Promise<SaveResponse> {
     const stamp = this.stamp(), // before the codec and the store, which can reorder saves
       { type, name, value } = checkpoint,
-      sealed = await this.seal(`${type} ${name}`, value);
+      sealed = this.backend.payloads.keeps(value) ? value : await this.seal(`${type} ${name}`, value);
     checkValueSize(`${type} ${JSON.stringify(name)}`, sealed.length);
     const checkpoints = [{ ...checkpoint, type: wireType(type), value: toBase64(sealed) }];
     // The outage can be the cause of an error, which the next attempt should not replay.

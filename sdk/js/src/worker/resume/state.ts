@@ -103,7 +103,7 @@ export class ResumeState {
   /** beginStep is called just before a step's function. */
   async beginStep(): Promise<{ draining: boolean; limited: boolean }> {
     this.checkActive();
-    await this.saves.confirmClaim();
+    if (!this.saves.isConfirmed) await this.saves.confirmClaim();
     return { draining: this.saves.isReleasing, limited: this.saves.grants.apply };
   }
 
@@ -155,6 +155,7 @@ export class ResumeState {
     if (!saves.replays)
       return type === "step" ? await saves.store({ type, name, value, durationMs }) : { order: 0, waits: [] };
     this.hasErrors ||= type === "error";
+    if (output?.length === 0) return await saves.store(outcome, waits);
     return await saves.store({ ...outcome, output: await saves.sealOutput(name, output) }, waits);
   }
 

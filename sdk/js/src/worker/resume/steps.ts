@@ -178,7 +178,7 @@ export class Steps {
     await replay.order.caughtUp();
     replay.checkActive();
     const confirmed = replay.order.request(async () => {
-      await this.reporting;
+      if (this.reporting) await this.reporting;
       await this.writeSkipped(Infinity);
       return await replay.essential(replay.state.beginStep());
     });
@@ -274,6 +274,7 @@ export class Steps {
   /** writeSkipped writes the output of the steps that a cursor has skipped, up to an order. */
   writeSkipped(order: number): Promise<void> {
     const { replay } = this;
+    if (!replay.records.cursorOrder) return this.writing;
     return (this.writing = this.writing.then(async () => {
       for (let record; (record = replay.records.nextBehindCursor(order));) {
         const { output } = await replay.essential(replay.state.openRecord(record.type, record.name, false));
