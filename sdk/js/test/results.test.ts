@@ -68,15 +68,14 @@ test("the request ends with the last wait, and waits end with the client", async
   await Promise.all([assert.rejects(job.wait(), fails("CLIENT_CLOSED")), client.close()]);
 });
 
-test("empty responses do not make a wait spin", async (t) => {
-  const { client, polls } = spy(t, () => Promise.resolve(Response.json({}))),
-    began = performance.now();
-  client
-    .job("1")
-    .wait()
-    .catch(() => {});
-  while (polls.length < 3) await setTimeout(5);
-  assert(polls.length <= 1 + (performance.now() - began) / 50);
+test("an empty response is followed by a pause", async (t) => {
+  const { client, polls, polled } = spy(t, () => Promise.resolve(Response.json({})));
+  t.mock.method(performance, "now", () => 0);
+  void client.job("1").wait().catch(reasonOf);
+  await polled;
+  await setTimeout(50); // timers fire in order, so this ends before the pause
+  assert.equal(polls.length, 1);
+  while (polls.length < 2) await setTimeout(5);
 });
 
 const refusals: Record<string, (url: string, init: RequestInit) => Promise<Response>> = {
