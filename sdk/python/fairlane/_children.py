@@ -70,8 +70,12 @@ class Family:
 
     async def without_blocking(self, enqueue: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> T:
         """Call ``enqueue`` or ``enqueue_many`` for an async handler: in a thread if more than its request can block."""
-        if self._middleware or not self._resume.checkpoints.in_memory():
-            return await self._resume.offload(lambda: run(enqueue(*args, aio=False)))
+        resume = self._resume
+        if not resume.sequencer.loaded and resume.is_live() and not resume.checkpoints.in_memory():
+            with resume.tracking(resume.new_operation("", "", True)):
+                await resume.offload_shared(resume.journal.load)
+        if self._middleware or not resume.checkpoints.in_memory():
+            return await resume.offload(lambda: run(enqueue(*args, aio=False)))
         return await enqueue(*args, aio=True)
 
     async def enqueue(self, name: str, given: Any, args: Any, options: Mapping[str, Any], *, aio: bool) -> Child[Any]:
@@ -124,7 +128,7 @@ class Family:
         resume, checkpoints = self._resume, self._resume.checkpoints
         submission = checkpoints.submit(jobs)
         try:
-            await resume.flush_children()
+            await resume.offload_shared(checkpoints.flush)
             return submission.outcome or await resume.offload(checkpoints.send_children, submission.children)
         except asyncio.CancelledError:  # the request has ended nevertheless
             created = checkpoints.existing_children({name: job["kind"] for name, job in jobs.items()})
@@ -164,7 +168,8 @@ class Family:
         jobs = [found.get(child.id) or resume.finished.get(child.id) for child in children]
         if missing := [child.name for child, job in zip(children, jobs, strict=True) if not job]:
             raise permanent(ResultsMissing(self._job.id, len(missing), missing[0]))
-        outcomes = [JobResult(job or {}, child._task) for child, job in zip(children, jobs, strict=True)]
+        skip_value = {} if when == "ended" else {"unreadable": None}  # JobInfo.value would parse each result a second time
+        outcomes = [JobResult({**skip_value, **(job or {})}, child._task) for child, job in zip(children, jobs, strict=True)]
         if when == "ended":
             return outcomes
         for child, outcome in zip(children, outcomes, strict=True):

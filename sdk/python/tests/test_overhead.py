@@ -85,9 +85,9 @@ class RequestsTest(HostingTest):
         self.count(fan_out, -1, [*range(20)])
 
     def test_an_async_replay_needs_no_thread_for_earlier_turns(self):
-        self.enter(self.worker(leaf, async_turns))
+        self.enter(self.worker(leaf, async_turns, fan_out))
         start = self.enter(mock.patch.object(Threads, "start", autospec=True, side_effect=Threads.start))
-        requests = self.count(async_turns, 5, 5)
+        requests = self.count(async_turns, 5, 5) + self.count(fan_out, -1, [*range(20)])
         self.assertLessEqual(start.call_count, requests)
 
     def test_concurrent_enqueues_share_a_request_but_not_an_error(self):

@@ -62,7 +62,7 @@ class Resume:
         self._ended = False  # the outcome is being reported
         self._give_up = math.inf
         self._threads = Threads()
-        self._flushes: dict[asyncio.AbstractEventLoop, ThreadCall[None]] = {}  # that start in each loop's next iteration
+        self._shared: dict[object, ThreadCall[None]] = {}  # that have not started, by loop and function
 
     @property
     def checkpoints(self) -> Checkpoints:
@@ -249,13 +249,14 @@ class Resume:
         self._threads.start(call)
         return await call.result()
 
-    async def flush_children(self) -> None:
-        """Send the children that tasks submit in this iteration of the event loop together."""
+    async def offload_shared(self, function: Callable[[], None]) -> None:
+        """Like ``offload``, with one call for all tasks that ask in this iteration of the loop. Only the first gets an exception."""
         loop = asyncio.get_running_loop()
-        if loop not in self._flushes:
-            self._flushes[loop] = ThreadCall(self.checkpoints.flush)
-            loop.call_soon(lambda: self._threads.start(self._flushes.pop(loop)))
-        await self._flushes[loop].result()
+        key = loop, function
+        if key not in self._shared:
+            self._shared[key] = ThreadCall(function)
+            loop.call_soon(lambda: self._threads.start(self._shared.pop(key)))
+        await self._shared[key].result()
 
     def may_cancel_steps(self) -> bool:
         """Report whether cancelling the caller of a step cancels its function. A task group reacts to a suspension that way."""

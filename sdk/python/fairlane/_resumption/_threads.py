@@ -15,9 +15,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from .._network._http import clock
+
 T = TypeVar("T")
 
 IDLE = 0.5  # seconds after which an unused thread exits
+MAX_AGE = 2.0  # seconds for which a thread is reused; a store or middleware can leave a broken database connection in it
 MAX_THREADS = 16  # concurrent calls of one async handler
 
 _idle: dict[queue.SimpleQueue[Callable[[], None]], bool] = {}  # the inboxes of unused threads; removing one reserves its thread
@@ -30,13 +33,14 @@ def in_thread(function: Callable[[], None]) -> None:
     try:
         inbox, _ = _idle.popitem()
     except KeyError:
-        inbox = queue.SimpleQueue[Callable[[], None]]()
+        inbox = queue.SimpleQueue()
         thread = threading.Thread(target=_serve, args=(inbox,), name="fairlane checkpoints", daemon=True)
         contextvars.Context().run(thread.start)  # it outlives the caller's attempt
     inbox.put(function)
 
 
 def _serve(inbox: queue.SimpleQueue[Callable[[], None]]) -> None:
+    retire = clock() + MAX_AGE
     while True:
         try:
             function = inbox.get(timeout=IDLE)
@@ -46,6 +50,8 @@ def _serve(inbox: queue.SimpleQueue[Callable[[], None]]) -> None:
             continue
         function()
         del function
+        if clock() >= retire:
+            return
         _idle[inbox] = True
 
 
