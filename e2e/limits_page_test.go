@@ -105,6 +105,9 @@ func TestLimitsPage(t *testing.T) {
 		"Idempotency key":                      func(n int) string { return enqueue("idempotencyKey", text(n)) },
 		"Unique key":                           func(n int) string { return enqueue("options", object{"unique": text(n)}) },
 		"Jobs that it waits for with `after`":  func(n int) string { return many(waiting(n)) },
+		"Job IDs in one `WaitResults`": func(n int) string {
+			return call("ResultService/WaitResults", object{"ids": slices.Repeat([]int{1}, n)})
+		},
 		"All entries in the `after` and `after_positions` options of one `EnqueueMany`": func(n int) string {
 			return many(append(slices.Repeat([]object{waiting(100)}, n/100), waiting(n%100))...)
 		},
