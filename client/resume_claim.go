@@ -82,8 +82,8 @@ func sendForClaim[Req, Res any](ctx context.Context, c *claim, method service[Re
 
 // carryResumeCall sends a save or children over the stream, if that is possible.
 func (l *workerSession) carryResumeCall(ctx context.Context, k *call, request any) (response any, streamed bool, err error) {
-	if ctx.Err() != nil {
-		return nil, false, nil
+	if err := context.Cause(ctx); err != nil {
+		return nil, false, err
 	}
 	e := l.streamCall(k)
 	switch req := request.(type) {
