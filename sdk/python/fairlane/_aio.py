@@ -199,6 +199,9 @@ class AsyncClient:
     def _detached(self) -> AbstractContextManager[Operations]:
         return detached(self._config, self._timeout)
 
+    def _check_for_worker(self) -> None:
+        """Raise if a worker cannot use this client, which is the case for the fakes."""
+
     async def __aenter__(self) -> AsyncClient:
         return self
 

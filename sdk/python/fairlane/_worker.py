@@ -13,6 +13,7 @@ from datetime import timedelta
 from types import TracebackType
 from typing import Any
 
+from ._aio import AsyncClient
 from ._client import Client, seconds
 from ._errors import FairlaneError, InvalidArgument
 from ._filters import warn_of_none
@@ -84,7 +85,7 @@ class Worker:
 
     def __init__(
         self,
-        client: Client,
+        client: Client | AsyncClient,
         lanes: str = "manual>*:5",
         tasks: Sequence[Task[Any, Any]] = (),
         *,

@@ -19,7 +19,7 @@ from unittest import mock
 from hosting import PATIENCE, HostingTest, endpoint
 from optional import needs
 
-from fairlane import AsyncClient, Chunk, Client, FairlaneError, InvalidArgument, Run, Task, ValueChangedWarning, task
+from fairlane import AsyncClient, Chunk, Client, FairlaneError, InvalidArgument, Run, Task, ValueChangedWarning, Worker, task
 from fairlane._gaps import Gaps
 
 
@@ -191,6 +191,11 @@ class HandlersTest(HostingTest):
         warned = [message.partition(":")[0] for message in self.logged("Annotate it as")]
         self.assertEqual(warned[:2], [f"k{place}" for place in guesses])
         self.assertEqual(len(warned), len(set(warned)))
+
+    def test_a_worker_of_246fb86_takes_an_async_client(self):
+        one = task("k")(required)
+        with Worker(AsyncClient(endpoint()), f"{self.queue}:1", [one]):
+            self.assertEqual(self.result(one, "a"), 1)
 
     def test_they_receive_it_in_processes_too(self):
         tasks = [task(f"k{place}")(handler) for place, handler in enumerate((optional, *WANT_THE_RUN[-3::2]))]
