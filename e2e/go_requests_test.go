@@ -9,6 +9,7 @@ import (
 	"path"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +48,36 @@ func TestGoSDKRequestsAreLinearInTurns(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A delayed child suspends its parent, which then resumes on a worker that has cached only some of the children.
+func TestGoSDKRequestsStayLinearAcrossWorkers(t *testing.T) {
+	t.Parallel()
+	const turns = 30
+	g := newGoResume(t, harness.Start(t, harness.Options{Nodes: 1, Plain: true}))
+	var last, moves atomic.Int32
+	for worker := range int32(3) {
+		g.work(func(ctx context.Context, job *resumingJob) (any, error) {
+			if last.Swap(worker) != worker {
+				moves.Add(1)
+			}
+			for i := range turns {
+				name := strconv.Itoa(i)
+				one, err := g.echo().Child(ctx, job, name, name, fairlane.Delay(50*time.Millisecond))
+				if err != nil {
+					return nil, err
+				}
+				if got, err := fairlane.WaitFor(ctx, job, one); err != nil || got[0] != name {
+					return got, err
+				}
+			}
+			return "all correct", nil
+		})
+	}
+	g.wantEnd(g.enqueue(), fairlane.StateSucceeded, "all correct")
+	if reads := g.wire.count("ListPrerequisites"); moves.Load() < 2 || reads > turns+3 {
+		t.Errorf("%d turns moved %d times and read children %d times, want several moves and at most one read for each turn", turns, moves.Load(), reads)
 	}
 }
 

@@ -28,6 +28,8 @@ type goResume struct {
 	app    *fairlane.Client
 	wire   *resumeWire
 	logs   printed
+
+	workerSecret string
 }
 
 type resumingJob = fairlane.Job[any]
@@ -62,8 +64,11 @@ func (g *goResume) must(err error) {
 func (g *goResume) work(handler func(context.Context, *resumingJob) (any, error), options ...fairlane.WorkerOption) (stop func()) {
 	config := g.config
 	config.HTTPClient = &http.Client{Transport: g.wire}
-	key := &fairlanev1.Key{Name: g.queue + "-worker", Roles: roles(asWorker, asClient), Users: []string{g.queue}, Queues: []string{g.queue}}
-	w := fairlane.NewWorker(g.connect(config, secretOf(g.ctx, g.T, g.cluster, key)),
+	if g.workerSecret == "" {
+		key := &fairlanev1.Key{Name: g.queue + "-worker", Roles: roles(asWorker, asClient), Users: []string{g.queue}, Queues: []string{g.queue}}
+		g.workerSecret = secretOf(g.ctx, g.T, g.cluster, key)
+	}
+	w := fairlane.NewWorker(g.connect(config, g.workerSecret),
 		append([]fairlane.WorkerOption{fairlane.Lanes(g.queue + ":1"), fairlane.Grace(0), fairlane.SingleCalls()}, options...)...)
 	resumingTask.Handle(w, handler)
 	g.echo().Handle(w, func(_ context.Context, job *fairlane.Job[string]) (string, error) {
