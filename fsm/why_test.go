@@ -388,6 +388,11 @@ func TestWhyOfOthers(t *testing.T) {
 				return fmt.Errorf("job %v: %+v %v", j, a, ok)
 			}
 			waits := j.GetState() == logv1.State_STATE_PENDING || j.GetState() == logv1.State_STATE_SCHEDULED
+			if j.GetState() == logv1.State_STATE_RUNNING && j.GetResume().GetResumes() { // its next step can wait for its limits
+				a.Constraints = slices.DeleteFunc(a.Constraints, func(c fsm.Constraint) bool {
+					return c.Kind == fsm.BoundLimitRate || c.Kind == fsm.BoundLimitPaused
+				})
+			}
 			if !waits && (len(a.Lines)+len(a.Constraints)+len(a.Start) > 0 || a.Lane != nil) {
 				return fmt.Errorf("job %v does not wait, but %+v", j, a)
 			}

@@ -31,6 +31,7 @@ var failedSeeds = map[string][]uint64{
 	"TestAimedHistories":            {428405627},            // a member is retried before its deleted batch has released it
 	"TestReopenRandom":              {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
 	"TestTwins":                     {892401637},            // a replaced job holds a unique key
+	"TestWhyOfOthers":               {112909137},            // a running job's next step waits for a rate
 
 	// In package cluster.
 	"TestPayloadCorruptionSweep":    {152948525}, // 400 payloads fit in memory
