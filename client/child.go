@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -76,6 +77,8 @@ type wantedChild struct {
 // enqueue sets the IDs of the children up to the first that fails.
 func (r *resumption) enqueue(ctx context.Context, children []wantedChild) error {
 	ctx = unobserved(ctx)
+	done := sync.OnceFunc(r.occupy()) // from before begin, as in call
+	defer done()
 	if err := cmp.Or(r.begin(ctx), context.Cause(ctx)); err != nil {
 		return err
 	}
@@ -87,11 +90,11 @@ func (r *resumption) enqueue(ctx context.Context, children []wantedChild) error 
 	op := r.newOperation(ctx)
 	r.mu.Unlock()
 	defer r.end(op)
+	done()
 	return r.blockIfSuspended(ctx, op, err)
 }
 
 func (r *resumption) enqueueMissing(ctx context.Context, children []wantedChild) error {
-	defer r.occupy()()
 	if err := r.reserve(children); err != nil {
 		return err
 	}

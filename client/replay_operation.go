@@ -74,6 +74,16 @@ const (
 	maxTimerIdle = time.Minute
 )
 
+// call begins an operation, which register creates. A suspension between the two would miss the call,
+// and nothing would resume the job for it.
+func (r *resumption) call(ctx context.Context, name string, register func(context.Context, string) *operation) (*operation, error) {
+	defer r.occupy()()
+	if err := r.begin(ctx); err != nil {
+		return nil, err
+	}
+	return register(ctx, name), nil
+}
+
 // newOperation registers a call, which must be passed to end. r.mu is held.
 func (r *resumption) newOperation(ctx context.Context) *operation {
 	op := &operation{parent: r.enclosingStep(ctx), after: r.delivered, seen: r.deliveries, wake: make(chan struct{}, 1)}
@@ -151,7 +161,7 @@ func (r *resumption) end(op *operation) {
 	}
 }
 
-// occupy keeps the attempt from being idle during a request that is not an operation.
+// occupy keeps the attempt from being idle during work that is not an operation.
 func (r *resumption) occupy() (done func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

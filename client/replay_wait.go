@@ -62,11 +62,11 @@ func Sleep(ctx context.Context, job RunningJob, name string, d time.Duration) er
 // wait blocks until a wait is over and its turn has come, and then calls read for the outcome. An
 // older cluster knows no waits, so over is false there, and read returns a *suspension if it finds none.
 func (r *resumption) wait(ctx context.Context, wait *fairlanev1.NewWait, read func(ctx context.Context, over bool) error) error {
-	if err := r.begin(ctx); err != nil {
+	ctx = unobserved(ctx)
+	op, err := r.call(ctx, wait.GetName(), r.callWait)
+	if err != nil {
 		return err
 	}
-	ctx = unobserved(ctx)
-	op := r.callWait(ctx, wait.GetName())
 	defer r.end(op)
 	steady, cancel := until(context.WithoutCancel(ctx), r.attempt)
 	defer cancel()

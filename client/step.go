@@ -39,11 +39,12 @@ func Step[T any](ctx context.Context, job RunningJob, name string, f func(contex
 		return none, Discard(err)
 	}
 	r := job.resumption()
-	if err := r.begin(ctx); err != nil {
+	op, err := r.call(ctx, name, r.callStep)
+	if err != nil {
 		return none, err
 	}
-	s := r.callStep(ctx, name)
-	defer r.end(s.op)
+	defer r.end(op)
+	s := stepCall{r, op, name, fmt.Sprintf("step %q", name)}
 	data, err := s.outcome(ctx, func(ctx context.Context) (err error) {
 		value, err = f(ctx)
 		return err
@@ -72,7 +73,7 @@ type stepCall struct {
 	name, what string
 }
 
-func (r *resumption) callStep(ctx context.Context, name string) stepCall {
+func (r *resumption) callStep(ctx context.Context, name string) *operation {
 	r.stepped.Store(true)
 	r.mu.Lock()
 	defer r.unlock()
@@ -87,7 +88,7 @@ func (r *resumption) callStep(ctx context.Context, name string) stepCall {
 	} else {
 		r.starting = append(r.starting, op)
 	}
-	return stepCall{r, op, name, fmt.Sprintf("step %q", name)}
+	return op
 }
 
 // outcome replays or runs the step. Only its function sees whether ctx is done, because an outcome

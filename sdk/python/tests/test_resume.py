@@ -6,8 +6,10 @@ import os
 import signal
 import subprocess
 import tempfile
+import threading
 import unittest
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
 from unittest import mock
@@ -267,6 +269,22 @@ class WithoutClusterTest(Base, unittest.TestCase):
         self.assertRaises(ChildFailed, order, FakeRun(children={"cover": OSError()}), "a")
         self.assertRaises(SignalTimeout, order, FakeRun(children={"cover": Page("", NOON)}, signals={"approved": SignalTimeout}), "a")
         self.assertRaises(Suspended, order, "a")
+
+    def test_a_suspension_misses_no_call_in_another_thread(self):
+        run, called, suspended = FakeRun(), threading.Event(), threading.Event()
+
+        def stall(*_):  # just after the call has found the attempt running
+            called.set()
+            suspended.wait(2)
+
+        with mock.patch("fairlane._resumption._resume.check_name", stall), ThreadPoolExecutor() as pool:
+            nap = pool.submit(run.sleep, "nap", HOUR)
+            called.wait()
+            self.assertRaises(Suspended, run.wait_for_signal, "approve", HOUR)
+            suspended.set()
+            self.assertRaises(Suspended, nap.result)
+        report = run._resume.suspension.report
+        self.assertTrue(len(report["waits"]) == 2 or "busyMs" in report, report)
 
     def test_an_eager_fake_resumes_jobs(self):
         self.assertEqual(self.play(resumable.book).get().value, ["b", "a", "cover1"])

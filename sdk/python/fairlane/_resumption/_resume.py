@@ -78,37 +78,42 @@ class Resume:
     @contextlib.contextmanager
     def operation(self, what: str = "", names: Collection[str] = (), operation: Operation | None = None) -> Generator[None, None, None]:
         """Wrap a step, an enqueue or a wait. Unless it raises, it uses up ``names``."""
-        operation, used = operation or Operation(), set()
+        operation, used, late = operation or Operation(), set(), None
         try:
-            self._note_call()
-            self.check()
-            for name in names:
-                check_name(what, name)
-            keys = {(what, name) for name in names}
-            with self._lock:
-                if self._closed:
-                    raise RuntimeError("the attempt cannot start a step, an enqueue or a wait, because its handler has returned")
-                if taken := keys & self._names:
-                    raise used_twice(*min(taken))
-                self._names |= keys
-                used = keys
-            with self.tracking(operation):
+            with self._lock:  # a suspension in another thread either precedes the call or waits for it
+                # Before the end of the attempt, its outcome reports that it was not idle.
+                if self.suspension and self.suspension.continued(sys.exc_info()[1]) and self._ended:
+                    late = self.suspension
+                self.check()
+                used = self._reserve(what, names)
+                self.sequencer.enter(operation)
+            try:
                 self.show(self.transcript.release(step=operation.type == STEP))
                 yield
+            finally:
+                with self._lock:
+                    self.sequencer.leave(operation)
         except BaseException as error:
+            if late:
+                with contextlib.suppress(RuntimeError):  # a handler process has lost its channel for this job
+                    self.checkpoints.report_busy(late.report["busyMs"])
             with self._lock:
                 self._names -= used
             if isinstance(operation.caller, asyncio.Task) and not isinstance(error, (Exception, asyncio.CancelledError)):
                 operation.caller.add_done_callback(_retrieve)
             raise
 
-    def _note_call(self) -> None:
-        """Report a call that shows that a suspended attempt was not idle."""
-        with self._lock:
-            if not (self.suspension and self.suspension.continued(sys.exc_info()[1]) and self._ended):
-                return  # before the end, the outcome carries the report
-        with contextlib.suppress(RuntimeError):  # a handler process has lost its channel for this job
-            self.checkpoints.report_busy(self.suspension.report["busyMs"])
+    def _reserve(self, what: str, names: Collection[str]) -> set[tuple[str, str]]:
+        """Use up the names of an operation. The caller holds the lock."""
+        for name in names:
+            check_name(what, name)
+        if self._closed:
+            raise RuntimeError("the attempt cannot start a step, an enqueue or a wait, because its handler has returned")
+        keys = {(what, name) for name in names}
+        if taken := keys & self._names:
+            raise used_twice(*min(taken))
+        self._names |= keys
+        return keys
 
     @contextlib.contextmanager
     def tracking(self, operation: Operation) -> Generator[None, None, None]:
