@@ -333,8 +333,8 @@ func closeWhenDraining(draining chan struct{}) fairlane.WorkerOption {
 // TestGoSDKReplaysTheLargestJob saves and replays as many concurrent steps as a job can have.
 func TestGoSDKReplaysTheLargestJob(t *testing.T) {
 	testenv.Long(t)
-	testenv.WithoutRace(t) // decoding 120 MB of JSON would starve the other tests for many minutes
-	t.Parallel()
+	testenv.WithoutRace(t) // decoding 120 MB of JSON would take many minutes
+	// It is not parallel, because its 10,000 goroutines stall other handlers in this process for seconds.
 	g := newGoResume(t, harness.Start(t, harness.Options{Nodes: 1, Plain: true}))
 	g.ctx = t.Context() // a slow disk needs minutes
 	g.config.Store = fairlane.DirectoryStore(t.TempDir())
