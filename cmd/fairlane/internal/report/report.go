@@ -79,7 +79,7 @@ func (r *Report) set(line string, now time.Time) error {
 		}
 		r.Limit = value
 	case found && name == "retry_after":
-		delay, err := retryAfter(value, now)
+		delay, err := RetryAfter(value, now)
 		if err != nil {
 			return err
 		}
@@ -90,9 +90,9 @@ func (r *Report) set(line string, now time.Time) error {
 	return nil
 }
 
-// retryAfter reads a duration, or the value of an HTTP Retry-After header: seconds, a date, or
+// RetryAfter reads a duration, or the value of an HTTP Retry-After header: seconds, a date, or
 // nothing if the response had no such header.
-func retryAfter(value string, now time.Time) (time.Duration, error) {
+func RetryAfter(value string, now time.Time) (time.Duration, error) {
 	if at, err := http.ParseTime(value); err == nil {
 		return max(at.Sub(now), 0), nil
 	}
