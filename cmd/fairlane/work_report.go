@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 	file, err := report.Create()
 	if err != nil { // a worker on a read-only file system must still run jobs
 		e.noReports.Do(func() {
-			e.log.Warn("cannot create "+reportVariable+", so costs and rate limits that commands report are ignored, and fairlane run fails; set TMPDIR to a writable directory", "err", err)
+			e.log.Warn("cannot create "+reportVariable+", so costs, rate limits and give_back lines that commands report are ignored, and fairlane run fails; set TMPDIR to a writable directory", "err", err)
 		})
 		result, err := command.Run(ctx, append(env, reportVariable+"="+os.DevNull, resume.Variable+"="), job.Payload)
 		return result, e.outcome(err)
@@ -51,6 +52,11 @@ func (e *runJudge) reportedOutcome(job *fairlane.RawJob, file report.File, err e
 	}
 	if reported.Limit != "" {
 		return fairlane.RateLimited(reported.Limit, reported.RetryAfter)
+	}
+	if reported.GiveBack > 0 {
+		err = cmp.Or(err, errors.New("exit status 0"))
+		e.log.Warn("the command reported give_back, to release its job and pause this slot", "job", job.ID, "pause", reported.GiveBack, "err", err)
+		return fairlane.GiveBack(reported.GiveBack, err)
 	}
 	return e.outcome(err)
 }

@@ -1,5 +1,6 @@
 // Package report reads the file through which a command of "fairlane work" reports its actual cost
-// and a rate limit. The file has one name=value on each line; see docs/command-workers.md#report-costs-and-rate-limits.
+// or a rate limit, or gives its job back. The file has one name=value on each line; see
+// docs/command-workers.md#report-costs-and-rate-limits.
 package report
 
 import (
@@ -26,6 +27,9 @@ type Report struct {
 	// Limit is the limit to pause for RetryAfter. It is empty if the command was not rate limited.
 	Limit      string
 	RetryAfter time.Duration
+	// GiveBack is how long the slot pauses after the job is released. It is 0 if the command did not
+	// give the job back.
+	GiveBack time.Duration
 }
 
 // Parse reads a report. The last valid line with a name counts, except for add_cost. The error describes the
@@ -84,8 +88,14 @@ func (r *Report) set(line string, now time.Time) error {
 			return err
 		}
 		r.RetryAfter = delay
+	case found && name == "give_back":
+		pause, err := RetryAfter(value, now)
+		if err != nil {
+			return err
+		}
+		r.GiveBack = cmp.Or(pause, time.Second) // without a pause, the slot would claim the job in a busy loop
 	default:
-		return errors.New("expected cost=NUMBER, add_cost=NUMBER, rate_limited=LIMIT or retry_after=DURATION, each on its own line")
+		return errors.New("expected cost=NUMBER, add_cost=NUMBER, rate_limited=LIMIT, retry_after=DURATION or give_back=DURATION, each on its own line")
 	}
 	return nil
 }

@@ -50,6 +50,30 @@ func TestParse(t *testing.T) {
 	}
 }
 
+func TestParseGiveBack(t *testing.T) {
+	for _, c := range []struct {
+		raw     string
+		want    time.Duration
+		problem string
+	}{
+		{"cost=1", 0, ""},
+		{"give_back=", time.Second, ""},
+		{"give_back=0", time.Second, ""},
+		{"give_back=30\r\n", 30 * time.Second, ""},
+		{"give_back=1h\ngive_back = '5ms'", 5 * time.Millisecond, ""},
+		{"cost=lots\ngive_back=1m", time.Minute, "whole number"},
+		{"give_back=\nretry_after=1m", time.Second, "retry_after has no effect"},
+		{"give_back", 0, "give_back=DURATION"},
+		{"give_back=false", 0, "line 1"},
+		{"give_back=-1s", 0, "negative"},
+	} {
+		r, err := Parse([]byte(c.raw), time.Now())
+		if r.GiveBack != c.want || (err == nil) != (c.problem == "") || !strings.Contains(fmt.Sprint(err), c.problem) {
+			t.Errorf("%q: got %v and %v, want %v and %q", c.raw, r.GiveBack, err, c.want, c.problem)
+		}
+	}
+}
+
 func TestFile(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	for problem, replace := range map[string]func(path string) error{
