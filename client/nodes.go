@@ -44,6 +44,8 @@ type node struct {
 	fairlanev1connect.ResumeServiceClient
 	fairlanev1connect.StepLimitServiceClient
 	fairlanev1connect.ResultServiceClient
+	fairlanev1connect.KindServiceClient
+	fairlanev1connect.KeyServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -162,6 +164,8 @@ func (n *nodes) newNode(base string) *node {
 	one.ResumeServiceClient = fairlanev1connect.NewResumeServiceClient(client, base, wireOptions)
 	one.StepLimitServiceClient = fairlanev1connect.NewStepLimitServiceClient(client, base, wireOptions)
 	one.ResultServiceClient = fairlanev1connect.NewResultServiceClient(client, base, wireOptions)
+	one.KindServiceClient = fairlanev1connect.NewKindServiceClient(client, base, wireOptions)
+	one.KeyServiceClient = fairlanev1connect.NewKeyServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }

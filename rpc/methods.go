@@ -87,6 +87,7 @@ var api = []struct {
 	{access.Workers, everybody, small, logged(checkDrain, drainCommand, aboutDrain, drainResponse, (*peer).Drain)},
 	{access.Clients | access.Workers, everybody, small, logged(checkSession, deregisterCommand, aboutSession, deregisterResponse, (*peer).Deregister)},
 	{access.Readers, everybody, small, ownState(checkListWorkers, (*server).listWorkers, (*peer).ListWorkers)},
+	{access.Readers, everybody, small, ownState(checkListKinds, (*server).listKinds, (*peer).ListKinds)},
 
 	// Queues.
 	{access.Readers, everybody, small, ownState(checkListQueues, (*server).listQueues, (*peer).ListQueues)},

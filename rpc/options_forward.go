@@ -53,6 +53,8 @@ func versionNeeded(request any) uint32 {
 	needs := uint32(compat.Version)
 	if _, ok := request.(*v1.WaitResultsRequest); ok {
 		needs = waitResultsVersion
+	} else if _, ok := request.(*v1.ListKindsRequest); ok {
+		needs = listKindsVersion
 	} else if addsLimit(request) {
 		needs = fsm.AddLimitRules
 	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {

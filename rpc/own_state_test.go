@@ -42,6 +42,7 @@ var seen = map[string]string{
 	"JobService/ListFailures":          `"index":`,
 	"ClusterService/ListAlerts":        `"index":`,
 	"WorkerService/ListWorkers":        `"name":"w"`,
+	"KindService/ListKinds":            `"index":`,
 	"QueueService/ListQueues":          `"name":"q"`,
 	"QueueService/GetQueue":            `"name":"q"`,
 	"QueueService/ListQueueUsers":      `"user":"ana"`,

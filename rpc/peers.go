@@ -39,6 +39,7 @@ type peer struct {
 	fairlanev1connect.ResumeServiceClient
 	fairlanev1connect.StepLimitServiceClient
 	fairlanev1connect.ResultServiceClient
+	fairlanev1connect.KindServiceClient
 	fairlanev1connect.ExportServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
@@ -186,6 +187,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		ResumeServiceClient:     fairlanev1connect.NewResumeServiceClient(client, base, options...),
 		StepLimitServiceClient:  fairlanev1connect.NewStepLimitServiceClient(client, base, options...),
 		ResultServiceClient:     fairlanev1connect.NewResultServiceClient(client, base, options...),
+		KindServiceClient:       fairlanev1connect.NewKindServiceClient(client, base, options...),
 		ExportServiceClient:     fairlanev1connect.NewExportServiceClient(client, base, options...),
 		JobControlServiceClient: fairlanev1connect.NewJobControlServiceClient(client, base, options...),
 	}

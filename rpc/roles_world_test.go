@@ -189,6 +189,7 @@ var aboutThings = map[string]string{
 	"WorkerService/WatchClaims":           `{"session":"{session}"}`,
 	"WorkerService/Drain":                 `{"session":"{session}"}`,
 	"WorkerService/Deregister":            `{"session":"{session}"}`,
+	"KindService/ListKinds":               `{"queue":"work"}`,
 	"QueueService/GetQueue":               `{"name":"work"}`,
 	"QueueService/ListQueueUsers":         `{"name":"spare"}`,
 	"QueueService/PreviewOrder":           `{"queue":"spare"}`,

@@ -12,6 +12,7 @@ var messages = []entry{
 	whole[v1.ListPrerequisitesResponse](),                              // its handler redacts, because that depends on the request
 	whole[v1.SignalJobResponse](), whole[v1.ListCheckpointsResponse](), // refused for the jobs of others
 	whole[v1.WaitResultsResponse](), // its handler redacts, because a result does not name its user
+	whole[v1.ListKindsResponse](),   // its handler selects, because a kind does not name its users
 	part(exportJobsResponse),
 	part(listFailuresResponse),
 	part(getResponse), part(waitResponse), part(listResponse), part(whyResponse), part(watchJobResponse),

@@ -101,3 +101,17 @@ func WorkerServes(w *fsm.WorkerView, prefix string) bool {
 func (c *Caller) SeenQueues(chain []string) []string {
 	return slices.DeleteFunc(slices.Clone(chain), func(queue string) bool { return queue != "*" && !c.SeesName(queue) })
 }
+
+// IsServedBy reports whether a worker's restrictions admit a queue, and at least one of the caller's users.
+func (c *Caller) IsServedBy(w *fsm.WorkerView, queue string) bool {
+	within := func(name string) bool { return strings.HasPrefix(name, w.Prefix) }
+	switch {
+	case !within(queue) || !c.SeesName(queue) || len(w.Queues) > 0 && !slices.Contains(w.Queues, queue):
+		return false
+	case w.User != "":
+		return c.Owns(w.User)
+	case len(w.Users) > 0:
+		return slices.ContainsFunc(w.Users, c.Owns)
+	}
+	return c.Unlimited() || c.reads() && (c.Key.GetAllUsers() || slices.ContainsFunc(c.Key.GetUsers(), within))
+}

@@ -57,6 +57,7 @@ export interface Responses {
   "KeyService/RotateKey": RotateKeyResponse;
   "KeyService/UseKeys": UseKeysResponse;
   "KeyService/WhoAmI": WhoAmIResponse;
+  "KindService/ListKinds": ListKindsResponse;
   "LeaderService/WaitLeader": WaitLeaderResponse;
   "LimitService/DeleteLimit": DeleteLimitResponse;
   "LimitService/GetLimit": GetLimitResponse;
@@ -1046,6 +1047,12 @@ export interface ListKeysResponse {
   index?: string;
 }
 
+export interface ListKindsResponse {
+  kinds?: ServedKind[];
+  nextAfter?: string;
+  index?: string;
+}
+
 export interface ListLeaderChangesResponse {
   changes?: LeaderChange[];
 }
@@ -1549,6 +1556,11 @@ export interface SealBatchResponse {
   sealed?: boolean;
   state?: JobState;
   position?: Position;
+}
+
+export interface ServedKind {
+  name?: string;
+  wildcard?: boolean;
 }
 
 export interface SetClockResponse {
