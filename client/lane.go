@@ -107,7 +107,7 @@ func (n *lane) look() (sit bool, why pauseReason) {
 func (n *lane) mayWait() bool {
 	checking, empty := n.session.idleWatch.state(n)
 	switch {
-	case n.paused != pauseNone || n.session.draining.Load() || empty:
+	case n.paused != pauseNone || n.session.draining.Load() || empty || !n.session.gate.IsOpen():
 		return false
 	case n.waiting == 0:
 		return true
@@ -360,9 +360,10 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 	defer t.end()
 	// After the number is drawn, so that a check that starts later settles this claim.
 	check := l.idleWatch.current()
-	s.k = call{client: l.client, limit: pollWait + attemptLimit, interrupted: check != nil}
+	brief := check != nil || !l.gate.IsOpen()
+	s.k = call{client: l.client, limit: pollWait + attemptLimit, interrupted: brief}
 	s.asking.Lane, s.asking.WaitMs, s.asking.Number = uint32(n.index), claimWait.Milliseconds(), t.number
-	s.e.call.Call, s.e.bytes, s.e.waits, s.e.interrupted = &s.askingCall, smallCall, &s.asking, check != nil
+	s.e.call.Call, s.e.bytes, s.e.waits, s.e.interrupted = &s.askingCall, smallCall, &s.asking, brief
 	t.interrupts(s.e)
 	var res *fairlanev1.ClaimResponse
 	answer, streamed, err := l.callStream.carry(s.taking, s.e)
@@ -593,7 +594,7 @@ func (s *slotRunner) fillFinish(c *claim, number uint64, result []byte, outcome 
 	} else {
 		setOutcome(req, nil, outcome)
 	}
-	if !l.draining.Load() && !l.paused.Load() {
+	if !l.draining.Load() && !l.paused.Load() && l.gate.IsOpen() {
 		req.Next = &s.next
 	}
 	s.e.call.Call, s.e.waits = &s.endingCall, nil

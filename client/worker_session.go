@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/claimgate"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -31,6 +32,7 @@ type workerSession struct {
 	list       []*lane
 	children   childCache
 	idleWatch  *idleWatch // nil without ExitWhenIdle
+	gate       *claimgate.Gate
 
 	values context.Context // what handlers inherit from Run's context: its values, not its end
 	ctx    context.Context // of all calls; ends with the session, its cause says why
@@ -131,6 +133,7 @@ func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 // live runs jobs until ctx or the session ends; then it stops everything and waits for it. The error says why it ended.
 func (l *workerSession) live(ctx context.Context) error {
 	l.values = context.WithoutCancel(ctx)
+	l.gate = claimgate.From(ctx)
 	bound, stop := l.client.bound(l.values)
 	defer stop()
 	l.ctx, l.end = context.WithCancelCause(bound)
@@ -141,6 +144,9 @@ func (l *workerSession) live(ctx context.Context) error {
 		l.aux.Go(func() { l.watch(l.ctx) })
 	}
 	l.aux.Go(func() { l.sender.run(l.ctx) })
+	if l.gate != nil {
+		l.aux.Go(l.followGate)
+	}
 	l.aux.Go(func() {
 		<-l.ctx.Done()
 		l.loseAll()
