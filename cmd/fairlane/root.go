@@ -72,7 +72,7 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 	})
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
 	addGroup(root, "Getting started", newDevCmd(a), newDemoCmd(a), newDemoWorkerCmd(a))
-	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newRunCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
+	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newGatewayCmd(a), newRunCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
 	addGroup(root, "Operate a cluster", newServerCmd(a), newClusterCmd(a), newConfigCmd(a), newSnapshotCmd(a), newOfflineCmd(a))
 	addGroup(root, "Secure a cluster", newKeyCmd(a), newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))
@@ -125,7 +125,7 @@ func (a *app) prepare(cmd *cobra.Command) error {
 		return err
 	}
 	if a.output != outputJSON { // errors are an object there
-		for _, note := range config.Misnamed(a.names(), config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable)) {
+		for _, note := range config.Misnamed(a.names(), config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable, httpKeyVariable)) {
 			_, _ = fmt.Fprintf(a.err, "fairlane: %s\n", note)
 		}
 	}
@@ -140,6 +140,9 @@ func (a *app) fill(cmd *cobra.Command, file *config.File) error {
 	given := config.Settings
 	if cmd.Name() == "work" {
 		given = slices.Concat(config.Settings, config.WorkSettings)
+	}
+	if cmd.Name() == "gateway" { // it can share a node's configuration, but not its address
+		given = slices.DeleteFunc(slices.Clone(given), func(s config.Setting) bool { return s.Flag == "listen" })
 	}
 	a.given = config.Resolve(cmd.Flags(), given, a.env, file) // Apply hides them
 	if err := config.Apply(cmd.Flags(), given, a.env, file); err != nil {

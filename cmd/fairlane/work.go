@@ -23,6 +23,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/upstream"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/scripted"
@@ -45,18 +46,33 @@ type workFlags struct {
 	stream          bool
 	outputInterval  time.Duration
 	passKey         bool
+	http            string
+	httpKeyFile     string
 }
 
 func newWorkCmd(a *app) *cobra.Command {
 	f := workFlags{resources: input.Amounts{}}
 	cmd := &cobra.Command{
-		Use: "work [flags] -- COMMAND [ARGUMENT]...", Short: "Run a command for each job", Args: cobra.MinimumNArgs(1),
+		Use: "work [flags] -- COMMAND [ARGUMENT]...", Short: "Run a command or call a model server for each job",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("http") {
+				return cobra.MinimumNArgs(1)(cmd, args)
+			}
+			if len(args) > 0 {
+				return errors.New("--http replaces the command, so pass only one of them")
+			}
+			return nil
+		},
 		Long: `Start a worker that runs a command for each job. The command reads the job's payload on stdin, and
 its stdout (at most 1 MiB) becomes the result. With --stream, clients can also read stdout while the
 command runs. If the command fails, that is logged, and the end of its stderr becomes the job's error.
 
 By default the worker takes jobs of every kind from every queue. On a shared cluster, restrict it
 with --kind or --lanes.
+
+With --http instead of a command, the worker forwards each job to an OpenAI-compatible model server,
+while that server is ready. Its kinds are the server's models, unless --kind names them. See
+docs/gateway.md.
 
 The command's environment contains FAIRLANE_JOB_ID, FAIRLANE_FENCE (the fencing token),
 FAIRLANE_KIND, FAIRLANE_QUEUE, FAIRLANE_USER, FAIRLANE_ATTEMPT, FAIRLANE_LANE and
@@ -74,6 +90,7 @@ FAIRLANE_REPORT names a file to which the command can append lines. cost=1250 re
 cost of the attempt, and add_cost=1250 adds to it, which is what the command of a step should use.
 rate_limited=llm and retry_after=30s pause that limit of the job for all
 workers, and requeue the job without counting toward max_attempts, whatever the exit status is.
+give_back=30s releases the job in the same way, and pauses only this slot.
 See docs/command-workers.md for the format.
 
 FAIRLANE_RUN names the socket through which "fairlane run" saves steps, enqueues children and waits for
@@ -128,6 +145,8 @@ key file, so run untrusted commands as a different user.`,
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
 	flags.DurationVar(&f.outputInterval, "output-interval", 250*time.Millisecond, "how long streamed output can stay buffered, from 0 to 1m; 0 sends it as soon as the command writes it")
 	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment, and let the command enqueue children with it; do not use this with untrusted commands")
+	flags.StringVar(&f.http, "http", "", "`URL` of a model server to forward jobs to instead of running a command, such as http://127.0.0.1:8080")
+	flags.StringVar(&f.httpKeyFile, "http-api-key-file", "", "`file` that contains the model server's key; alternatively, set "+httpKeyVariable+" to the key itself")
 	return cmd
 }
 
@@ -202,7 +221,13 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	ctx, stop := hearHangup(cmd.Context())
 	defer stop()
 	command := shell.Command{Argv: argv, Grace: f.killWait, Stderr: a.err, OnAbort: a.onAbort}
-	if err := checkCommand(cmd, command); err != nil {
+	var server *upstream.Server
+	if len(argv) == 0 {
+		server, err = a.modelServer(f)
+	} else {
+		err = checkCommand(cmd, command)
+	}
+	if err != nil {
 		return err
 	}
 	a.firstContact = a.timeout // a worker often starts together with the nodes
@@ -212,10 +237,6 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	defer client.Close()
 	log := slog.New(slog.NewTextHandler(a.err, nil))
-	environment := os.Environ()
-	if !f.passKey {
-		environment = apikey.WithoutKeys(environment)
-	}
 	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.StopWithin(f.killWait + killLimit),
 		fairlane.WorkerLogger(log), fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm),
 		fairlane.ReleaseAfter(f.releaseAfter)}
@@ -234,7 +255,19 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if cmd.Flags().Changed("exit-when-idle") {
 		options = append(options, fairlane.ExitWhenIdle(f.maxIdle))
 	}
-	worker := fairlane.NewWorker(client, options...)
+	fmt.Fprintf(a.err, "worker started with lanes %q\n", lanes)
+	if server != nil {
+		return (&upstream.Worker{Server: server, Client: client, Options: options, Models: kinds, Log: log}).Run(ctx)
+	}
+	return a.runCommands(ctx, fairlane.NewWorker(client, options...), f, kinds, command, log)
+}
+
+// runCommands runs a worker whose handler is a command.
+func (a *app) runCommands(ctx context.Context, worker *fairlane.Worker, f workFlags, kinds []string, command shell.Command, log *slog.Logger) error {
+	environment := os.Environ()
+	if !f.passKey {
+		environment = apikey.WithoutKeys(environment)
+	}
 	judge := &runJudge{flags: f, stopped: ctx.Done(), log: log}
 	if a.keys != nil && !f.passKey {
 		judge.noChildren = errKeyNotPassed
@@ -254,7 +287,6 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if len(kinds) == 0 {
 		worker.HandleRest(run)
 	}
-	fmt.Fprintf(a.err, "worker started with lanes %q\n", lanes)
 	orphans, stopOrphans := context.WithCancel(context.Background())
 	defer stopOrphans()
 	go shell.CollectOrphans(orphans)
@@ -267,7 +299,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		case <-time.After(abortLimit):
 		}
 	})()
-	err = worker.Run(scripted.Mark(ctx))
+	err := worker.Run(scripted.Mark(ctx))
 	close(over)
 	if aborted.Load() {
 		select {} // the process ends with the code of the signal

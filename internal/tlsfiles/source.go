@@ -66,6 +66,13 @@ func (f Files) Open(warn func(error)) (*Source, error) {
 	return s, nil
 }
 
+// Server returns the settings of a server that presents the current certificate, which the files must name.
+func (s *Source) Server() *tls.Config {
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return &s.current().Certificates[0], nil
+	}}
+}
+
 // current returns the settings, which callers must not modify. The pointer changes only when the
 // content of a file does.
 func (s *Source) current() *tls.Config {
