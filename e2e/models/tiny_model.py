@@ -20,8 +20,8 @@ ALIGNMENT = 32
 UINT32, INT32, FLOAT32, BOOL, STRING, ARRAY = range(4, 10)
 NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6
 
-# SentencePiece writes a space as ▁.
-WORDS = "▁one ▁red ▁fox ▁runs ▁over ▁green ▁hills ▁and ▁sleeps ▁under ▁old ▁trees ▁crème ▁größer ▁日本 ▁🦊".split()
+TEXT = "one red fox runs over green hills and sleeps under old trees crème größer 日本 🦊"
+WORDS = ["▁" + word for word in TEXT.split()]  # SentencePiece writes a space as ▁
 TOKENS = {
     "<unk>": UNKNOWN,
     "<s>": CONTROL,

@@ -31,9 +31,9 @@ function* files(folder) {
   }
 }
 
-for (const file of files(root)) {
+for (const file of [...files(root), ...files(path.join(root, "../../e2e/models"))]) {
   const name = path.relative(root, file);
-  const ws = name.startsWith("tests") || name.startsWith("examples") ? tests : whole;
+  const ws = /^(tests|examples|\.\.)/.test(name) ? tests : whole;
   let text = fs.readFileSync(file, "utf8");
   for (let round = 0; fix && round < 10; round++) {
     const edits = ws.check(text).find((d) => d.fix && /^(I001|F401|UP|C4|RUF100)/.test(d.code))?.fix.edits;
