@@ -79,6 +79,16 @@ services:
     depends_on:
       keys: {condition: service_completed_successfully}
 
+  # The OpenAI-compatible API. It has no API key, because each request brings its own.
+  gateway:
+    <<: *container
+    profiles: [gateway]
+    command: [gateway, "--listen=0.0.0.0:7180", --queue=llm, --grace=30s]
+    stop_grace_period: 40s # longer than --grace and the 5 s to cancel the remaining jobs
+    environment: *client
+    secrets: [ca.pem]
+    ports: ["127.0.0.1:7180:7180"]
+
 volumes:
   node1:
   node2:

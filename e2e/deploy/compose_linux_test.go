@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -107,7 +108,7 @@ func (e *engine) remove(name string) {
 }
 
 func TestCompose(t *testing.T) {
-	if !isolated(t, "docker-compose") {
+	if !isolated(t, "docker-compose", "curl") {
 		return
 	}
 	dir := t.TempDir()
@@ -118,14 +119,19 @@ func TestCompose(t *testing.T) {
 	if mode := must(t, "stat", "--format=%a", dir+"/secrets"); mode != "700" {
 		t.Errorf("the secrets' directory has the mode %s", mode)
 	}
-	config := must(t, "docker-compose", "--project-directory", dir, "config", "--format=json")
+	if services := must(t, "docker-compose", "--project-directory", dir, "config", "--services"); strings.Contains(services, "gateway") {
+		t.Error("the gateway runs without its profile")
+	}
+	config := must(t, "docker-compose", "--project-directory", dir, "--profile=gateway", "config", "--format=json")
 	e := &engine{machine: newMachine(t), project: decode[project](t, config), t: t, running: map[string]podRecord{}}
 	e.up()
 	var published []string
 	for name, s := range e.Services {
 		for _, port := range s.Ports {
 			address := port.HostIP + ":" + port.Published
-			published = append(published, address)
+			if name != "gateway" {
+				published = append(published, address)
+			}
 			check(t, forward(address, func() string { ip, _ := e.ips.Load(name); return fmt.Sprintf("%s:%d", ip, port.Target) }))
 		}
 	}
@@ -152,4 +158,13 @@ func TestCompose(t *testing.T) {
 	admin.replacedOne(t, founders)
 	load.progresses(t, "lost volume")
 	load.verify(t)
+
+	gateway := e.running["gateway"]
+	checkMountedFiles(t, gateway.container, "ca.pem")
+	app := startChat(t, admin, "llm", "http://127.0.0.1:7180")
+	app.streamAcross(func() {
+		check(t, gateway.process.Process.Signal(syscall.SIGTERM))
+		awaitClosedListener(t, gateway)
+	})
+	check(t, gateway.process.succeeds(patience))
 }

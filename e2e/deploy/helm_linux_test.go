@@ -23,6 +23,7 @@ func TestHelm(t *testing.T) {
 	t.Run("bad values", testBadValues)
 	t.Run("lifecycle", func(t *testing.T) { t.Parallel(); testLifecycle(t, k) })
 	t.Run("options", func(t *testing.T) { t.Parallel(); testOptions(t, k) })
+	t.Run("gateway", func(t *testing.T) { t.Parallel(); testGateway(t, k) })
 	t.Run("longest names", func(t *testing.T) { t.Parallel(); testLongestNames(t, k) })
 }
 

@@ -63,11 +63,12 @@ func testOddNames(t *testing.T) {
 	for i, name := range []string{"2024", "a.b", strings.Repeat("1", 53), strings.Repeat("a", 50) + "--b"} {
 		r := newRelease(t, name, fmt.Sprint(i))
 		r.set(withRoute + ",ingress.enabled=true,ingress.host=jobs.example.com,prometheusRule.enabled=true," +
-			"serviceMonitor.enabled=true,serviceMonitor.keySecret=metrics")
+			"serviceMonitor.enabled=true,serviceMonitor.keySecret=metrics,gateway.enabled=true")
 		r.set("minReadySeconds=1")
 		r.kubectl("wait", "statefulset", "--all", "--for=jsonpath={.status.replicas}=3", "--timeout="+patience.String())
+		r.kubectl("wait", "deployment", "--all", "--for=jsonpath={.status.replicas}=2", "--timeout="+patience.String())
 		for _, service := range []string{
-			r.get("pods", ".items[0].spec.subdomain"),
+			strings.Fields(r.get("pods", "..subdomain"))[0],
 			r.get("ingresses", "..backend.service.name"),
 			r.get("ingresses", `..annotations.nginx\.ingress\.kubernetes\.io/default-backend`),
 		} {

@@ -18,6 +18,7 @@ func TestChartHasTheAlertRules(t *testing.T) {
 }
 
 func testBadValues(t *testing.T) {
+	const sharedKey = "gateway.enabled=true,gateway.tlsSecret=release-name-fairlane-tls"
 	for values, cause := range map[string]string{
 		"replicas=2":                                       "replicas",
 		"replicaCount=5":                                   "replicaCount",
@@ -29,6 +30,9 @@ func testBadValues(t *testing.T) {
 		"clusterDomain=" + strings.Repeat("d.", 110) + "d": "DNS allows 253",
 		"serviceMonitor.enabled=true":                      "serviceMonitor.keySecret is not set",
 		"tls.existingSecret=a,tls.issuerRef.name=b":        "cannot be used together",
+		"gateway.replica=1":                                "replica",
+		"gateway.graceSeconds=30s":                         "graceSeconds",
+		sharedKey + ",tls.issuerRef.name=a":                "its own certificate",
 	} {
 		_, err := run("helm", "template", chart, "--set", values)
 		if _, message, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(message, cause) {
@@ -62,6 +66,8 @@ func testOptions(t *testing.T, k *kubelet) {
 	admin := r.caller(spec.SecretName, "mine")
 	admin.settled(t, 5)
 	admin.checkAuthIsOn(t)
+
+	checkGatewayWithTLS(t, k, r, admin)
 
 	// Scrape a pod as the ServiceMonitor describes it.
 	r.kubectl("create", "secret", "generic", "metrics", "--from-literal=key="+admin.must(t, "key", "create", "metrics", "--role=viewer", "--user=*"))

@@ -230,4 +230,14 @@ func testReleasedChart(t *testing.T) {
 	r.finishUpdate()
 	r.set(withRoute)
 	r.kubectl("get", "httproute/fairlane", "configmap/fairlane-ca", "service/fairlane-dashboard")
+
+	r.finishUpdate()
+	r.set("gateway.enabled=true")
+	manifest := must(t, "helm", "get", "manifest", r.name, "--namespace", r.namespace)
+	fresh := must(t, "helm", "template", r.name, chart, "--namespace", r.namespace, "--set=image.tag=2,gateway.enabled=true", "--show-only=templates/gateway.yaml")
+	for resource := range strings.SplitSeq(fresh, "---") {
+		if !strings.Contains(manifest, strings.TrimSpace(resource)) {
+			t.Errorf("with reused values, the gateway lacks the defaults of values.yaml: want%s", resource)
+		}
+	}
 }

@@ -148,7 +148,9 @@ func (k *kubelet) runPod(ctx context.Context, p pod) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return started.stop(time.Duration(p.Spec.TerminationGracePeriodSeconds) * time.Second)
+			preStop := time.Duration(p.Spec.Containers[0].Lifecycle.PreStop.Sleep.Seconds) * time.Second
+			pause(k.t.Context(), preStop)
+			return started.stop(time.Duration(p.Spec.TerminationGracePeriodSeconds)*time.Second - preStop)
 		}
 		k.mu.Lock()
 		k.pods[name] = podRecord{c, nil, append(k.pods[name].exits, started.ProcessState.ExitCode())}

@@ -17,11 +17,13 @@ import (
 // caller reaches a cluster from outside its containers.
 type caller struct{ endpoints, ca, key string }
 
-func (c caller) run(args ...string) (string, error) {
+func (c caller) command(args ...string) *exec.Cmd {
 	command := exec.Command(binary, append([]string{"--timeout=1m"}, args...)...)
 	command.Env = []string{"FAIRLANE_ENDPOINTS=" + c.endpoints, "FAIRLANE_TLS_CA=" + c.ca, "FAIRLANE_API_KEY=" + c.key}
-	return output(command)
+	return command
 }
+
+func (c caller) run(args ...string) (string, error) { return output(c.command(args...)) }
 
 func (c caller) must(t *testing.T, args ...string) string {
 	t.Helper()

@@ -93,6 +93,25 @@ httpRoute:
   # A ConfigMap whose entry "ca.crt" holds the nodes' CA. Required with tls.issuerRef or tls.existingSecret.
   caConfigMap: ""
 
+# The OpenAI-compatible API in front of model servers. See docs/kubernetes.md#gateway. Its pods share
+# the nodes' image, imagePullSecrets, nodeSelector, tolerations, priorityClassName and podSecurityContext.
+gateway:
+  enabled: false
+  replicas: 2
+  queue: llm
+  # How long a stopping pod lets its requests finish. This covers the default --start-within and --max-run.
+  graceSeconds: 900
+  # A Secret with tls.crt and tls.key, other than the nodes'. Default: unencrypted HTTP.
+  tlsSecret: ""
+  # Other flags of `fairlane gateway`, such as [--max-run=5m].
+  extraArgs: []
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+  podAnnotations: {}
+  service:
+    type: ClusterIP
+    annotations: {}
+
 # These two need the Prometheus Operator. The labels must match its selectors.
 serviceMonitor:
   enabled: false

@@ -31,15 +31,8 @@ FAIRLANE_ALLOWED_HOST: {{ join "," . | quote }}
       labels: {{- include "fairlane.labels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "fairlane.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 30 # up to 10 s to release the vote, and 10 s to shut down
-      securityContext: {{ toJson .Values.podSecurityContext }}
-      {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-      {{- if $value }}
-      {{ $key }}: {{ toJson $value }}
-      {{- end }}
-      {{- end }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -57,6 +50,7 @@ FAIRLANE_ALLOWED_HOST: {{ join "," . | quote }}
         # Helm cannot put a URI in a certificate. Only this container sees the CA's private key.
         - name: certificate
           {{- include "fairlane.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args:
             - tls
             - add
@@ -74,6 +68,7 @@ FAIRLANE_ALLOWED_HOST: {{ join "," . | quote }}
       containers:
         - name: fairlane
           {{- include "fairlane.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args: [server, --rejoin]
           env:
             - name: POD_NAME
