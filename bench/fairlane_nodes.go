@@ -28,6 +28,7 @@ type fairlaneNodes struct {
 	binary, store, dir string
 	count              int
 	tls                bool
+	key                string // the API key that call sends, if any
 
 	addresses []string // of the API, then of raft, then of the gossip
 	processes []*process
@@ -149,6 +150,9 @@ func (n *fairlaneNodes) call(ctx context.Context, node int, path string, in, out
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	if n.key != "" {
+		request.Header.Set("Authorization", "Bearer "+n.key)
+	}
 	response, err := n.http.Do(request)
 	if err != nil {
 		return err

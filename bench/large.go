@@ -41,6 +41,14 @@ func measureBehind(ctx context.Context, small queue, large load, s step, length 
 
 // withPeak runs measure, and adds the highest resident memory of the servers during it.
 func withPeak(ctx context.Context, pids []int, measure func() (outcome, error)) (outcome, error) {
+	stop := watchPeak(ctx, pids)
+	out, err := measure()
+	out.peakMB = stop()
+	return out, err
+}
+
+// watchPeak samples the total RSS of some processes until stop, which returns the maximum in MB.
+func watchPeak(ctx context.Context, pids []int) (stop func() float64) {
 	c := newCrew(ctx)
 	var peak float64
 	c.run(func(ctx context.Context) error {
@@ -51,8 +59,8 @@ func withPeak(ctx context.Context, pids []int, measure func() (outcome, error)) 
 		}
 		return nil
 	})
-	out, err := measure()
-	_ = c.end() // the sampler never fails
-	out.peakMB = peak
-	return out, err
+	return func() float64 {
+		_ = c.end() // the sampler never fails
+		return peak
+	}
 }

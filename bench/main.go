@@ -2,6 +2,7 @@
 //
 //	go run . [--aims | --million] [--baseline COMMIT] [--rounds 5] [--seconds 3s] [--only ROWS] [--json] [--quick]
 //	go run . failover [--baseline COMMIT] [--trials NAMES] [--kills 100]
+//	go run . gateway [--parts NAMES] [--quick]
 //
 // It starts every server as a process of its own, in a temporary directory, and stops it. README.md says what is compared, with which
 // settings, and what each figure means.
@@ -61,6 +62,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return runRaftNode(ctx, args[1:], os.Stdin, stdout)
 		case failoverCommand:
 			return runFailover(ctx, args[1:], stdout, stderr)
+		case gatewayCommand:
+			return runGateway(ctx, args[1:], stdout, stderr)
 		case echoCommand:
 			return runEchoServer(os.Stdin, stdout)
 		}
