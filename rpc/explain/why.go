@@ -120,7 +120,8 @@ func pendingText(a *fsm.WhyAnswer) string {
 	wait := waitText(a)
 	switch {
 	case wait == "" && a.Lane != nil:
-		return fmt.Sprintf("Job %d is pending and is next in line for %s.", a.Job.GetId(), laneText(a.Lane))
+		return fmt.Sprintf("Job %d is pending and is next in line for %s. "+
+			"If it does not start, that worker is not asking for jobs, for example because its model server is down; see its log.", a.Job.GetId(), laneText(a.Lane))
 	case wait == "":
 		return fmt.Sprintf("Job %d is pending, and nothing blocks it.", a.Job.GetId())
 	}
