@@ -123,6 +123,7 @@ key file, so run untrusted commands as a different user.`,
 		Example: `  fairlane work --kind hello -- sh -c 'cat; sleep 1'
   fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh
   fairlane work --stream --output-interval 0 -- ./convert.sh   # send every token immediately
+  fairlane work --lanes llm:4 --http http://127.0.0.1:8080
   fairlane work --exit-when-idle 0 -- ./convert.sh   # run until no job is ready
   fairlane work --memory 24GiB --resource gpu=2 --lanes "fast:1@2GiB..4GiB images:4" -- ./convert.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runWork(cmd, a, f, args) },

@@ -21,22 +21,31 @@ const (
 	maxOpenRequests = 8192
 	// maxUploadBytes bounds the bodies of one key that are not enqueued yet.
 	maxUploadBytes = 16 << 20
-	// callerIdleTime is how long an unused key keeps its client, and so its session.
-	callerIdleTime = time.Minute
+	// callerIdleTime is how long an unused key keeps its client, which knows the leader.
+	callerIdleTime = 10 * time.Minute
+	// maxNewKeys bounds the clients of keys that the cluster has not accepted yet.
+	maxNewKeys = 64
 )
 
 // caller is what the requests with one API key share.
 type caller struct {
 	key     string
-	client  *fairlane.Client
 	uploads *semaphore.Weighted
-	// view is nil until the cluster has accepted the key. refresh admits one request to replace it.
+	// view is nil until the cluster has accepted the key, and client is set before it. refresh admits
+	// one request to replace the view.
+	client  *fairlane.Client
 	view    atomic.Pointer[view]
 	refresh *semaphore.Weighted
 
 	// callers.mu guards the rest.
 	open   int
 	expiry *time.Timer
+}
+
+func (c *caller) close() {
+	if c.view.Load() != nil {
+		c.client.Close()
+	}
 }
 
 // callers is safe for concurrent use.
@@ -47,7 +56,7 @@ type callers struct {
 }
 
 // acquire returns the caller of an Authorization header, without asking the cluster. Call release afterwards.
-func (s *callers) acquire(g *Gateway, header string) (*caller, error) {
+func (s *callers) acquire(header string) (*caller, error) {
 	key, err := apikey.Parse(header)
 	if scheme, _, _ := strings.Cut(header, " "); err != nil || !strings.EqualFold(scheme, "Bearer") {
 		return nil, errNoKey
@@ -59,11 +68,7 @@ func (s *callers) acquire(g *Gateway, header string) (*caller, error) {
 		return nil, refusal(http.StatusTooManyRequests, "rate_limit_exceeded", "The gateway has too many open requests. Send fewer concurrently, or use fairlane enqueue --from for bulk work.")
 	}
 	if !known {
-		client, err := g.Connect(key)
-		if err != nil {
-			return nil, err
-		}
-		c = &caller{key: key, client: client, uploads: semaphore.NewWeighted(maxUploadBytes), refresh: semaphore.NewWeighted(1)}
+		c = &caller{key: key, uploads: semaphore.NewWeighted(maxUploadBytes), refresh: semaphore.NewWeighted(1)}
 		c.expiry = time.AfterFunc(callerIdleTime, func() { s.expire(c) })
 		s.byKey[key] = c
 	}
@@ -104,7 +109,7 @@ func (s *callers) expire(c *caller) {
 	}
 	s.mu.Unlock()
 	if unused {
-		c.client.Close()
+		c.close()
 	}
 }
 

@@ -49,6 +49,7 @@ func (g *Gateway) enqueue(out *response, r *http.Request, c *caller) (*relay, er
 		func(j *fairlanev1.NewJob) { j.Payload = &fairlanev1.NewJob_Json{Json: string(request.Payload())} },
 		fairlane.To(g.Queue), fairlane.AsUser(v.user(inference.Field[string](request.Body, "user"))), fairlane.Cost(request.Estimate()),
 		fairlane.StartWithin(coldStart+g.StartWithin), fairlane.MaxRun(g.MaxRun), fairlane.Lease(g.Lease, max(g.Lease/5, time.Second)),
+		fairlane.Priority(1), // ahead of the same user's bulk work
 		// Somebody is waiting, and llama.cpp responds with status 500 to some invalid requests.
 		fairlane.MaxAttempts(3), fairlane.Backoff(50*time.Millisecond, 200, time.Second), fairlane.ExclusionWindow(2*time.Second))
 	return &relay{gateway: g, caller: c, out: out, job: job, kind: kind, coldStart: coldStart}, err

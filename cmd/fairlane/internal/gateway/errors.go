@@ -26,7 +26,8 @@ func (e *apiError) Error() string { return e.code }
 
 var (
 	errNoKey = refusal(http.StatusUnauthorized, "invalid_api_key",
-		"Send a Fairlane API key as the bearer token, for example in OPENAI_API_KEY. To create one: fairlane key create NAME --role client")
+		"Send a Fairlane API key as the bearer token, for example in OPENAI_API_KEY. "+
+			"To create one, run this on a node's machine: fairlane key create NAME --role client --data DIRECTORY")
 	errTooLarge = refusal(http.StatusRequestEntityTooLarge, "request_too_large",
 		"The request exceeds the limit of 1 MiB. Shorten the conversation, send fewer inputs at a time, or scale images down or pass them by URL.")
 	errUnavailable = refusal(http.StatusServiceUnavailable, "cluster_unavailable", "The gateway cannot reach the Fairlane cluster. Try again.")

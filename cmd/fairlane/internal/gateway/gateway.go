@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/inference"
 )
@@ -38,11 +40,12 @@ type Gateway struct {
 	Log     *slog.Logger
 
 	callers callers
+	newKeys *semaphore.Weighted
 }
 
 // Serve serves requests until ctx is done, and then shuts down gracefully.
 func (g *Gateway) Serve(ctx context.Context, listener net.Listener) error {
-	g.callers.byKey = map[string]*caller{}
+	g.callers.byKey, g.newKeys = map[string]*caller{}, semaphore.NewWeighted(maxNewKeys)
 	requests, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abort(nil)
 	server := &http.Server{
@@ -64,7 +67,7 @@ func (g *Gateway) Serve(ctx context.Context, listener net.Listener) error {
 	_ = server.Shutdown(cleanup) // it can only time out, and Close ends the rest
 	var closing sync.WaitGroup
 	for _, c := range g.callers.drain(cleanup) {
-		closing.Go(func() { c.client.Close() })
+		closing.Go(c.close)
 	}
 	closing.Wait()
 	return server.Close()
@@ -105,7 +108,7 @@ func (g *Gateway) route(out *response, r *http.Request) error {
 		return refusal(http.StatusNotFound, "unknown_url", "%.20s %.200q is not supported. The base URL ends with /v1, and the gateway serves GET /v1/models and POST %s.",
 			r.Method, path, strings.Join(inference.Paths, ", "))
 	}
-	c, err := g.callers.acquire(g, r.Header.Get("Authorization"))
+	c, err := g.callers.acquire(r.Header.Get("Authorization"))
 	if err != nil {
 		return err
 	}

@@ -39,9 +39,32 @@ func (g *Gateway) look(ctx context.Context, c *caller, age time.Duration) (*view
 		return nil, err
 	}
 	defer c.refresh.Release(1)
-	if v := c.view.Load(); v != nil && v.asked.After(since) {
+	switch v := c.view.Load(); {
+	case v == nil:
+		return g.firstView(ctx, c)
+	case v.asked.After(since):
 		return v, nil
 	}
+	return g.readView(ctx, c)
+}
+
+// firstView gives the caller a client if its key is valid.
+func (g *Gateway) firstView(ctx context.Context, c *caller) (v *view, err error) {
+	if err := g.newKeys.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer g.newKeys.Release(1)
+	if c.client, err = g.Connect(c.key); err != nil {
+		return nil, err
+	}
+	if v, err = g.readView(ctx, c); err != nil {
+		c.client.Close()
+		c.client = nil
+	}
+	return v, err
+}
+
+func (g *Gateway) readView(ctx context.Context, c *caller) (*view, error) {
 	v := &view{asked: time.Now()}
 	who, err := c.client.WhoAmI(ctx)
 	if err != nil {

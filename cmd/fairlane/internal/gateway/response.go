@@ -102,6 +102,9 @@ func (r *response) fail(e *apiError) {
 		if e.status == http.StatusTooManyRequests || e.status == http.StatusServiceUnavailable {
 			r.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(max(e.retryAfter, 2*time.Second).Seconds()))))
 		}
+		if e.status == http.StatusInternalServerError || e.status == http.StatusNotImplemented {
+			r.Header().Set("X-Should-Retry", "false") // the server's own error has had its retries, which OpenAI's clients would multiply
+		}
 		if e.status == http.StatusUnauthorized {
 			r.Header().Set("WWW-Authenticate", "Bearer")
 		}

@@ -69,8 +69,12 @@ func (a *answer) readPlain(ctx context.Context, body io.Reader) ([]byte, error) 
 	if m.Error != nil && m.ID == nil { // an object of the Responses API can describe its own failure
 		return nil, a.worker.Server.statusError(m.errorStatus(), text)
 	}
-	if len(text) <= fsm.MaxPayloadBytes || !a.request.Relayed {
+	if len(text) <= fsm.MaxPayloadBytes {
 		return text, nil
+	}
+	if !a.request.Relayed {
+		return nil, &inference.StatusError{Status: http.StatusRequestEntityTooLarge,
+			Body: "the response exceeds the 1 MiB of a result; put fewer inputs into each request, or send it through fairlane gateway"}
 	}
 	err = a.write(ctx, bytes.TrimLeft(text, " \t\r\n"))
 	return a.summary(), err
