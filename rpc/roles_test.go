@@ -136,7 +136,7 @@ A test generates this page from a running node's responses.
 			}
 			cell := results[0]
 			switch {
-			case name == alertsOfNow && cell != refusedRole:
+			case (name == alertsOfNow || name == kindsOfWorkers) && cell != refusedRole:
 				if cell = ownThings; caller.role&access.Operators != 0 {
 					cell = everything
 				}
@@ -178,6 +178,9 @@ var ofNoUser = []string{
 
 // alertsOfNow depend on how long jobs have waited, so two answers differ. TestNothingOfOthers looks at them.
 const alertsOfNow = "ClusterService/ListAlerts"
+
+// kindsOfWorkers name no user. TestListKinds checks whose they are.
+const kindsOfWorkers = "KindService/ListKinds"
 
 // TestTrusted: while no key is needed, who shows none may do and see what everybody could before there were keys. Only what is about keys is refused.
 func TestTrusted(t *testing.T) {
