@@ -492,7 +492,7 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 	if err == nil {
 		err = fromBody(res.GetError())
 		if res.GetCancelled() {
-			err = ErrCancelled
+			err, level = ErrCancelled, slog.LevelInfo // somebody asked for it
 		}
 	}
 	if err = cmp.Or(err, replaced); err == nil {

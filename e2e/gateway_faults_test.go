@@ -1,8 +1,16 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -89,6 +97,59 @@ func TestGatewayRelaysALongAnswerThroughAFailover(t *testing.T) {
 	time.Sleep(time.Second) // a worker without flow control would go on
 	w.must(w.gateway.Process.Signal(syscall.SIGCONT))
 	w.equal("the answer", r.text(), answer)
+}
+
+func TestGatewayTellsSlowReadsFromAnOutage(t *testing.T) {
+	testenv.Long(t)
+	w := newModelWorld(t, 1)
+	w.serve(1, "m")
+	var held atomic.Int64
+	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: w.cluster.Nodes[0].API})
+	node.Transport, node.ErrorLog = w.http.Transport, log.New(io.Discard, "", 0)
+	proxy := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if strings.HasSuffix(r.URL.Path, "/ListAttempts") {
+			held.Add(1)
+			<-r.Context().Done()
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		node.ServeHTTP(out, r)
+	}))
+	t.Cleanup(proxy.Close)
+	w.startGateway("--endpoints", proxy.URL, "--timeout", "5s")
+	r := w.ask(chatPath, streamedChat)
+	call := w.next().send(tokenEvent)
+	w.until("a check has timed out", func() bool { return held.Load() > 1 })
+	call.send(tokenEvent)
+	r.read(tokenEvent + tokenEvent)
+
+	pending := w.ask(chatPath, plainChat)
+	w.awaitPending(1)
+	w.cluster.Nodes[0].Kill()
+	r.fails(200, "cannot reach")
+	pending.fails(503, "cannot reach")
+}
+
+func TestGatewaySurvivesAFrozenNode(t *testing.T) {
+	testenv.Long(t)
+	w := newModelWorld(t, 3)
+	w.serve(2, "m")
+	for round := range 6 {
+		r := w.ask(chatPath, streamedChat)
+		call := w.next().send(tokenEvent)
+		r.read(tokenEvent)
+		node := w.cluster.Nodes[round%3]
+		time.Sleep(2 * time.Second) // for the node of the previous round to catch up
+		w.must(node.Freeze())
+		began := time.Now()
+		later := w.ask(chatPath, plainChat)
+		call.send(doneEvent).end()
+		w.next().respond(200, "{}")
+		w.equal("the answers", r.text()+later.text(), doneEvent+"{}")
+		t.Logf("node %d delayed them by %v", node.Number, time.Since(began))
+		w.must(node.Thaw())
+	}
 }
 
 func TestGatewayOnAFullCluster(t *testing.T) {

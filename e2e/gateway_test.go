@@ -2,16 +2,17 @@ package e2e
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
-	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -42,6 +43,10 @@ func TestGatewayPassesBytesThrough(t *testing.T) {
 	call := w.next().send(tokenEvent)
 	w.equal("asks for the usage", strings.Contains(call.body, `"include_usage":true`), true)
 	r.read(tokenEvent)
+	for _, empty := range []string{"null", `{"prompt_tokens":0,"total_tokens":0}`} {
+		call.send(strings.Replace(tokenEvent, "]", `],"usage":`+empty, 1))
+		r.read(tokenEvent)
+	}
 	call.send(usageEvent + doneEvent).end()
 	r.read(doneEvent)
 	r.hangUp()
@@ -168,8 +173,10 @@ func TestGatewayServesTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := newModelWorld(t, 1, "--listen-cert", filepath.Join(dir, "node0.pem"), "--listen-key", filepath.Join(dir, "node0.key"))
-	roots, err := tlsfiles.Files{CA: filepath.Join(dir, "ca.pem")}.Authorities()
+	authority, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
 	w.must(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority)
 	w.http.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: roots}
 	w.equal("the scheme", w.url[:5], "https")
 	w.equal("the models", w.ask("/v1/models", "").text(), `{"data":[],"object":"list"}`)

@@ -30,7 +30,7 @@ var (
 			"To create one, run this on a node's machine: fairlane key create NAME --role client --data DIRECTORY")
 	errTooLarge = refusal(http.StatusRequestEntityTooLarge, "request_too_large",
 		"The request exceeds the limit of 1 MiB. Shorten the conversation, send fewer inputs at a time, or scale images down or pass them by URL.")
-	errUnavailable = refusal(http.StatusServiceUnavailable, "cluster_unavailable", "The gateway cannot reach the Fairlane cluster. Try again.")
+	errUnavailable = refusal(http.StatusServiceUnavailable, "cluster_unavailable", "The gateway cannot reach the Fairlane cluster, or got no response in time. Try again.")
 	errShutdown    = refusal(http.StatusServiceUnavailable, "shutting_down", "The gateway is shutting down. Send the request again.")
 	errInterrupted = refusal(http.StatusBadGateway, "answer_interrupted",
 		"The answer is incomplete, because its worker was lost or stopped, or it exceeded the gateway's --max-run. Send the request again.")

@@ -70,8 +70,9 @@ func (g *Gateway) readView(ctx context.Context, c *caller) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v.key = who.GetKey(); v.key == nil { // a proxy has dropped the header
-		return nil, errNoKey
+	if v.key = who.GetKey(); v.key == nil {
+		return nil, refusal(http.StatusBadGateway, "key_ignored", "The cluster did not check the API key. "+
+			"Start the gateway without a node's certificate, and let proxies forward the Authorization header.")
 	}
 	if v.kinds, err = c.client.Kinds(ctx, g.Queue); err != nil {
 		return nil, err

@@ -29,8 +29,8 @@ type relay struct {
 
 	// attempt is the attempt whose output the client has begun to get, or 0.
 	attempt atomic.Int64
-	// active is true if output has arrived since the last check.
-	active atomic.Bool
+	// active is true if output has arrived since the last check, and writing while the client takes it.
+	active, writing atomic.Bool
 }
 
 func (g *Gateway) infer(out *response, request *http.Request, c *caller) error {
@@ -71,9 +71,11 @@ func (r *relay) follow(ctx context.Context) error {
 			r.out.reset()
 			acknowledged = 0
 		}
+		r.writing.Store(true)
 		if err := r.out.relay(chunk.Data); err != nil {
 			return err
 		}
+		r.writing.Store(false)
 		if r.out.started {
 			r.attempt.Store(int64(chunk.Attempt))
 			r.active.Store(true)
@@ -108,11 +110,14 @@ func (r *relay) watch(ctx context.Context) error {
 			return nil
 		case <-time.After(watchInterval):
 		}
-		if r.active.Swap(false) {
+		if r.active.Swap(false) || r.writing.Load() {
 			continue
 		}
 		err := r.check(ctx, time.Since(began))
-		if err != nil && !errors.Is(err, fairlane.ErrTooManyCalls) {
+		if errors.Is(err, context.DeadlineExceeded) && (r.active.Load() || r.gateway.ClusterReady(ctx)) {
+			continue // the cluster is only slow, or the key has used up its request rate
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -110,6 +110,8 @@ func (a *answer) handle(ctx context.Context, event inference.Event) error {
 		return a.worker.Server.statusError(m.errorStatus(), data)
 	case a.hidesUsage && m.Usage != nil && len(m.Choices) == 0:
 		return nil
+	case a.hidesUsage && bytes.Contains(data, []byte(`"usage"`)):
+		event = emptyUsage.ReplaceAll(event, nil)
 	}
 	if err := a.write(ctx, event); err != nil {
 		return err

@@ -3,7 +3,12 @@ package upstream
 import (
 	"encoding/json"
 	"net/http"
+	"regexp"
 )
+
+// emptyUsage is the field that include_usage makes OpenAI and Ollama add to every other event. It cannot
+// match inside a string, where quotes are escaped.
+var emptyUsage = regexp.MustCompile(`, ?"usage": ?(null|\{("\w+":0,?)+\})`)
 
 // message is the part of a response or an event that the worker looks at.
 type message struct {
