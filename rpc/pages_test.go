@@ -145,6 +145,7 @@ func TestPagesStaySmall(t *testing.T) {
 	small = append(small, "JobControlService/ListAttempts")                    // 64 steps and 24 KiB of errors
 	small = append(small, "DependencyService/ListPrerequisites")               // see TestCompletionJobPagesThroughResults
 	small = append(small, "ResumeService/ListCheckpoints")                     // see TestCheckpointsArePagedAndPrivate
+	small = append(small, kindsOfWorkers)                                      // see TestListKinds
 	eachMethod(func(name string, _ protoreflect.MethodDescriptor) {
 		if _, known := lists[name]; !known && strings.Contains(name, "/List") && !slices.Contains(small, name) {
 			t.Errorf("%s is not tried", name)

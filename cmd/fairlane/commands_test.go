@@ -113,7 +113,7 @@ func plain(text string) string {
 // TestSummariesAndGroups: the help lists every command under a task, with a summary that starts with a verb.
 func TestSummariesAndGroups(t *testing.T) {
 	verbs := strings.Fields(`Add Benchmark Cancel Change Check Collect Create Delete Demote Describe Explain Generate Inspect Issue List Manage
-		Measure Pause Preview Print Promote Record Recover Remove Replace Replay Reset Resume Retry Revoke Run Save Seal Send Show Simulate Stop Stream
+		Measure Pause Preview Print Promote Record Recover Remove Replace Replay Reset Resume Retry Revoke Run Save Seal Send Serve Show Simulate Stop Stream
 		Summarize Transfer Verify Wait Write`)
 	root := newRoot(newApp(nil, io.Discard, io.Discard, nil))
 	if !root.AllChildCommandsHaveGroup() {

@@ -18,7 +18,7 @@ import (
 
 // notHere are examples that need another machine, other programs or minutes, by how they begin.
 var notHere = []string{
-	"fairlane bench", "fairlane server", "fairlane dev", "fairlane demo", "fairlane work", "fairlane events", "fairlane offline", "fairlane trace save",
+	"fairlane bench", "fairlane server", "fairlane dev", "fairlane demo", "fairlane work", "fairlane gateway", "fairlane events", "fairlane offline", "fairlane trace save",
 	"fairlane cluster remove", "fairlane cluster promote", "fairlane cluster demote", "fairlane cluster transfer", "fairlane cluster leave",
 	"fairlane log level debug --node", "fairlane snapshot save - | ssh", "fairlane snapshot restore", "fairlane trace record", "fairlane gossip keygen", "curl",
 	"fairlane config show --origin -c /etc", "fairlane simulate friday.trace --without-recorded", "make",

@@ -131,7 +131,7 @@ var printed = []struct {
 
 // elsewhere are the verbs whose output is not such a result, or is tested where they are.
 var elsewhere = map[string]string{
-	"server": "prints where it listens", "dev": "prints where it listens", "demo": "prints what goes on", "work": "prints nothing",
+	"server": "prints where it listens", "dev": "prints where it listens", "demo": "prints what goes on", "work": "prints nothing", "gateway": "prints nothing",
 	"job logs": "prints the bytes of the output", "top": "TestTop", "events": "has no end", "queue watch": "has no end", "trace events": "prints a line for each event",
 	"gossip keygen": "prints a line for a file of keys", "log explain": "needs a claim", "worker drain": "needs a worker",
 	"cluster remove": "needs several nodes", "cluster promote": "needs several nodes", "cluster demote": "needs several nodes",

@@ -55,10 +55,7 @@ func newWorkCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "work [flags] -- COMMAND [ARGUMENT]...", Short: "Run a command or call a model server for each job",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if !cmd.Flags().Changed("http") {
-				return cobra.MinimumNArgs(1)(cmd, args)
-			}
-			if len(args) > 0 {
+			if len(args) > 0 && cmd.Flags().Changed("http") { // a command overrides only the variable and the file
 				return errors.New("--http replaces the command, so pass only one of them")
 			}
 			return nil
@@ -199,6 +196,9 @@ func oneLine(s string) string {
 }
 
 func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
+	if len(argv) == 0 && f.http == "" {
+		return usagef("%s: expected a command, or --http URL; usage: %s", cmd.CommandPath(), cmd.UseLine())
+	}
 	lanes, err := a.lanesOf(cmd, f.lanes, f.capacity)
 	if err != nil {
 		return err

@@ -70,6 +70,8 @@ var WorkSettings = []Setting{
 	{Flag: "exit-when-idle", Env: "FAIRLANE_EXIT_WHEN_IDLE", Key: "worker.exit_when_idle", Reason: "A worker should exit only if something starts another one when jobs arrive."},
 	{Flag: "stream", Env: "FAIRLANE_STREAM", Key: "worker.stream", Type: boolean, Reason: "Streamed output is replicated through the log, which adds writes."},
 	{Flag: "output-interval", Env: "FAIRLANE_OUTPUT_INTERVAL", Key: "worker.output_interval", Reason: "It matches the SDKs, and text appears promptly without a write to the log for every token."},
+	{Flag: "http", Env: "FAIRLANE_HTTP", Key: "worker.http", Reason: "The worker runs a command."},
+	{Flag: "http-api-key-file", Env: "FAIRLANE_HTTP_API_KEY_FILE", Key: "worker.http_api_key_file", Reason: "A model server on loopback usually needs no key."},
 	{Flag: "pass-api-key", Env: "FAIRLANE_PASS_API_KEY", Key: "worker.pass_api_key", Type: boolean, Reason: "The command may run untrusted code."},
 }
 
