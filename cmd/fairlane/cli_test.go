@@ -176,7 +176,7 @@ func TestUsageErrors(t *testing.T) {
 		{args: "enqueue k --memory 5MB", want: `--memory "5MB"`},
 		{args: "enqueue k --in 5s --at 2026-01-01T00:00:00Z", want: "--delay and --at cannot be used together"},
 		{args: "enqueue k --at tomorrow", want: `--at "tomorrow"`},
-		{args: "work", want: "requires at least 1 arg(s)"},
+		{args: "work", want: "expected a command, or --http URL"},
 		{args: "work --lanes a:1 --capacity 2 -- true", want: "lanes and capacity cannot be used together"},
 		{args: "work --workloops a:1 --capacity 2 -- true", want: "lanes and capacity cannot be used together"},
 		{args: "work --lanes a:1 -- true", env: map[string]string{"FAIRLANE_CAPACITY": "2"}, want: "lanes and capacity cannot be used together"},

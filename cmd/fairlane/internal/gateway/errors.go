@@ -24,11 +24,13 @@ type apiError struct {
 // Error omits the body, in which a model server can quote the prompt.
 func (e *apiError) Error() string { return e.code }
 
+const howToCreateAKey = "To create one, run this on a node's machine: fairlane key create NAME --role client --data DIRECTORY"
+
 var (
 	errNoKey = refusal(http.StatusUnauthorized, "invalid_api_key",
-		"Send a Fairlane API key as the bearer token, for example in OPENAI_API_KEY. "+
-			"To create one, run this on a node's machine: fairlane key create NAME --role client --data DIRECTORY")
-	errTooLarge = refusal(http.StatusRequestEntityTooLarge, "request_too_large",
+		"Send a Fairlane API key as the bearer token, for example in OPENAI_API_KEY. "+howToCreateAKey)
+	errUnknownKey = refusal(http.StatusUnauthorized, "invalid_api_key", "The cluster has no API key with that secret. "+howToCreateAKey)
+	errTooLarge   = refusal(http.StatusRequestEntityTooLarge, "request_too_large",
 		"The request exceeds the limit of 1 MiB. Shorten the conversation, send fewer inputs at a time, or scale images down or pass them by URL.")
 	errUnavailable = refusal(http.StatusServiceUnavailable, "cluster_unavailable", "The gateway cannot reach the Fairlane cluster, or got no response in time. Try again.")
 	errShutdown    = refusal(http.StatusServiceUnavailable, "shutting_down", "The gateway is shutting down. Send the request again.")

@@ -70,7 +70,11 @@ func (g *Gateway) readView(ctx context.Context, c *caller) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v.key = who.GetKey(); v.key == nil {
+	v.key = who.GetKey()
+	if v.key == nil && who.GetAuth() == "off" { // such a cluster ignores a key that it does not know
+		return nil, errUnknownKey
+	}
+	if v.key == nil {
 		return nil, refusal(http.StatusBadGateway, "key_ignored", "The cluster did not check the API key. "+
 			"Start the gateway without a node's certificate, and let proxies forward the Authorization header.")
 	}
