@@ -43,6 +43,7 @@ type modelWorld struct {
 	url      string
 	// key is sent with each request.
 	key, workerKey string
+	workerFlags    []string
 	calls          chan *modelCall
 }
 
@@ -186,7 +187,7 @@ func (w *modelWorld) serve(slots int, models ...string) *modelMock {
 	}
 	workers := func() int { return strings.Count(w.cli("worker", "list"), "llm") }
 	before := workers()
-	m.worker = w.start(w.workerKey, "work", "--lanes", fmt.Sprint("llm:", slots), "--http", m.URL)
+	m.worker = w.start(w.workerKey, append([]string{"work", "--lanes", fmt.Sprint("llm:", slots), "--http", m.URL}, w.workerFlags...)...)
 	w.until("the worker registers", func() bool { return models == nil || workers() > before })
 	return m
 }

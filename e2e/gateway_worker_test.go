@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -92,4 +93,22 @@ func TestHTTPWorkerConfinesJobs(t *testing.T) {
 	call.Header().Set("Location", mock.URL+"/elsewhere")
 	call.respond(307, "")
 	fails(id, "redirects are not followed")
+}
+
+func TestHTTPWorkerReleasesJobsAfterASecondSignal(t *testing.T) {
+	w := newModelWorld(t, 1)
+	w.workerFlags = []string{"--grace", "1h"}
+	worker := w.serve(1, "m").worker
+	id := w.enqueue(plainChat, fairlane.MaxAttempts(1), fairlane.Lease(time.Hour, time.Minute))
+	call := w.next()
+	w.until("the worker closes its request", func() bool {
+		_ = worker.Process.Signal(os.Interrupt) // it may have exited
+		return call.request.Context().Err() != nil
+	})
+	call.end()
+	w.awaitPending(1)
+	w.workerFlags = nil
+	w.serve(1, "m")
+	w.next().respond(200, "{}")
+	w.equal("the job", w.job(id).GetState(), fairlane.StateSucceeded)
 }

@@ -258,7 +258,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	fmt.Fprintf(a.err, "worker started with lanes %q\n", lanes)
 	if server != nil {
-		return (&upstream.Worker{Server: server, Client: client, Options: options, Models: kinds, Log: log}).Run(ctx)
+		return a.forwardJobs(ctx, &upstream.Worker{Server: server, Client: client, Options: options, Models: kinds, Log: log})
 	}
 	return a.runCommands(ctx, fairlane.NewWorker(client, options...), f, kinds, command, log)
 }
@@ -291,16 +291,22 @@ func (a *app) runCommands(ctx context.Context, worker *fairlane.Worker, f workFl
 	orphans, stopOrphans := context.WithCancel(context.Background())
 	defer stopOrphans()
 	go shell.CollectOrphans(orphans)
+	return a.releaseOnAbort(func() error { return worker.Run(scripted.Mark(ctx)) })
+}
+
+// releaseOnAbort calls run, which runs a worker. After a second signal, it delays the exit until the
+// worker has released its jobs. Whatever stops their handlers must be registered during run.
+func (a *app) releaseOnAbort(run func() error) error {
 	over := make(chan struct{})
 	var aborted atomic.Bool
-	defer a.onAbort(func() { // the last one: the commands are dead
+	defer a.onAbort(func() { // the last one: the handlers have been stopped
 		aborted.Store(true)
 		select {
 		case <-over: // their jobs are given back
 		case <-time.After(abortLimit):
 		}
 	})()
-	err := worker.Run(scripted.Mark(ctx))
+	err := run()
 	close(over)
 	if aborted.Load() {
 		select {} // the process ends with the code of the signal

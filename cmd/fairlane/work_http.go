@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"regexp"
 	"strings"
 
@@ -33,4 +34,14 @@ func (a *app) modelServer(f workFlags) (*upstream.Server, error) {
 		return nil, usagef("--http: %w", err)
 	}
 	return server, nil
+}
+
+// forwardJobs runs the worker of --http.
+func (a *app) forwardJobs(ctx context.Context, worker *upstream.Worker) error {
+	aborted, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	return a.releaseOnAbort(func() error {
+		defer a.onAbort(abort)()
+		return worker.Run(ctx, aborted)
+	})
 }

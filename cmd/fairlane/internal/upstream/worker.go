@@ -20,7 +20,10 @@ const (
 	forgetAfter = 5 * time.Minute
 )
 
-var errNotReady = errors.New("the model server is not ready")
+var (
+	errNotReady = errors.New("the model server is not ready")
+	errAborted  = errors.New("the worker was told to exit immediately")
+)
 
 // Worker keeps an SDK worker registered with the server's current models as its kinds.
 type Worker struct {
@@ -31,6 +34,7 @@ type Worker struct {
 	Models []string
 	Log    *slog.Logger
 
+	aborted context.Context
 	// gate is open only while the server is ready and the declared kinds are its models.
 	gate claimgate.Gate
 
@@ -44,8 +48,10 @@ type Worker struct {
 	reregister context.CancelFunc
 }
 
-// Run is like the SDK worker's Run.
-func (w *Worker) Run(ctx context.Context) error {
+// Run is like the SDK worker's Run. When aborted is done too, it releases its jobs without waiting
+// for the rest of the grace period.
+func (w *Worker) Run(ctx, aborted context.Context) error {
+	w.aborted = aborted
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithCancel(claimgate.With(ctx, &w.gate))
@@ -136,6 +142,9 @@ func (w *Worker) handle(ctx context.Context, job *fairlane.RawJob) ([]byte, erro
 	if !open {
 		return nil, fairlane.GiveBack(0, errNotReady)
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(w.aborted, func() { cancel(fairlane.GiveBack(0, errAborted)) })()
 	return w.forward(ctx, job, model)
 }
 
