@@ -125,6 +125,7 @@ func (c *Client) retry(ctx context.Context, id JobID, fresh bool) (*Handle, erro
 	if err != nil {
 		return nil, err
 	}
+	c.renewObjects(ctx, JobID(res.GetId()))
 	return &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), client: c}, nil
 }
 

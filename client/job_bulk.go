@@ -35,6 +35,7 @@ func (c *Client) RetryManyFresh(ctx context.Context, f JobFilter) (int, error) {
 }
 
 func (c *Client) retryMany(ctx context.Context, f JobFilter, fresh bool) (int, error) {
+	c.warnNotRenewed()
 	return c.changeMany(ctx, f, func(ctx context.Context, k *call, before uint64) (bulkResponse, error) {
 		return do(ctx, k, (*node).RetryMany, func(bool) *fairlanev1.RetryManyRequest {
 			return &fairlanev1.RetryManyRequest{Filter: f.filter, BeforeId: before, Fresh: fresh}

@@ -25,6 +25,7 @@ func (c *Client) Repair(ctx context.Context, id JobID) (*Handle, error) {
 	if err := c.requireRepair(ctx, "a repair"); err != nil {
 		return nil, err
 	}
+	c.warnNotRenewed()
 	res, err := numbered(ctx, c, false, (*node).Retry, func(r *fairlanev1.Repeat) *fairlanev1.RetryRequest {
 		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r, Repair: true}
 	})
@@ -60,6 +61,7 @@ func (c *Client) RepairMany(ctx context.Context, f JobFilter) (int, error) {
 	if err := c.requireRepair(ctx, "a repair"); err != nil {
 		return 0, err
 	}
+	c.warnNotRenewed()
 	return c.changeMany(ctx, f, func(ctx context.Context, k *call, before uint64) (bulkResponse, error) {
 		return do(ctx, k, (*node).RetryMany, func(bool) *fairlanev1.RetryManyRequest {
 			return &fairlanev1.RetryManyRequest{Filter: f.filter, BeforeId: before, Repair: true}

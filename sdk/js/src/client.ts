@@ -30,6 +30,7 @@ import { Session } from "./session.js";
 import { checkMiddleware, type Middleware } from "./middleware.js";
 import { checkNames, defined, flag } from "./options.js";
 import { Payloads } from "./payloads.js";
+import { warnNotRenewed } from "./renewal.js";
 import { repairMany } from "./repair.js";
 import { Results } from "./results.js";
 import { firstFailure, isFailure, oversized, type Added, type Outcome } from "./split.js";
@@ -397,6 +398,7 @@ export class Client implements AsyncDisposable {
     checkContext(this.warn, o, "write", ["fresh"]);
     const fresh = flag(o.fresh, "fresh") || undefined;
     if (fresh) await this.format.require("a fresh retry", filter);
+    warnNotRenewed(this);
     return await this.many("JobService/RetryMany", filter, { fresh });
   }
 

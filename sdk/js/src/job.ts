@@ -17,6 +17,7 @@ import { guardGaps } from "./gaps.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { flag } from "./options.js";
 import { readResults, resultsQuery, type Prerequisite, type ResultsOptions } from "./prerequisites.js";
+import { renewObjects } from "./renewal.js";
 import { planRepair, repairJob, type RepairPlan } from "./repair.js";
 import { response, serverSentEvents } from "./sse.js";
 import type { AnyTask, Input, Task } from "./task.js";
@@ -186,6 +187,7 @@ export class Job<R = unknown> {
       { id: this.id, fresh },
       o,
     );
+    await renewObjects(this.client, id, o);
     return new Job<R>(this.client, id, deduplicated, this.result);
   }
 

@@ -107,6 +107,11 @@ export class Payloads {
     return (await this.open(result as Bytes, "result")).bytes;
   }
 
+  /** renew writes the object again if the value is a reference, so that its age starts over. */
+  async renew(value: Bytes): Promise<void> {
+    if (isReference(value)) await this.put(this.store, await this.get(value, "renewal"), "renewal", -1);
+  }
+
   private async open(bytes: Bytes, what: string): Promise<Value> {
     const value: Value = isReference(bytes) ? await this.get(bytes, what) : { bytes, type: "bytes" };
     if (!this.codec || value.type === "json") return value;

@@ -1,6 +1,7 @@
 import type { Client } from "./client.js";
 import { FairlaneError, fromBody, reasonOf, type ErrorBody } from "./errors.js";
 import type { Cancel } from "./job.js";
+import { warnNotRenewed } from "./renewal.js";
 import { jobInfo, type JobInfo } from "./types.js";
 import type { Json } from "./wire.js";
 
@@ -30,6 +31,7 @@ export async function repairJob(
   o: Cancel,
 ): Promise<{ id: string; deduplicated?: boolean }> {
   await client.format.require("repair", o);
+  warnNotRenewed(client);
   const { repair = {}, ...current } = await client.change<{
     id: string;
     deduplicated?: boolean;
@@ -54,6 +56,7 @@ export async function planRepair(client: Client, id: string, o: Cancel): Promise
 /** repairMany returns the number of new jobs. */
 export async function repairMany(client: Client, filter: Json, dryRun: boolean, o: Cancel): Promise<number> {
   await client.format.require("repair", o);
+  if (!dryRun) warnNotRenewed(client);
   let retried = 0,
     refused: FairlaneError | undefined;
   for (let beforeId: string | undefined = "0"; beforeId;) {

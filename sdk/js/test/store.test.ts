@@ -121,3 +121,31 @@ test("prune deletes only its own old files, and writing renews an object", async
   assert.equal(await store.prune(86_400_000), 2);
   assert.deepEqual(fs.readdirSync(store.path).sort(), [sha256("new"), "notes"]);
 });
+
+test("a manual retry renews the objects of its arguments and steps, or warns", async (t) => {
+  const warnings: string[] = [],
+    logger = { debug() {}, info() {}, error() {}, warn: (text: string) => void warnings.push(text) },
+    store = new DirectoryStore(directory(t), { threshold: 200 }),
+    client = connect(t, { store, logger }),
+    broken = task<string, void>("broken", { queue: "renewed", maxAttempts: 1 });
+  work(client, "renewed", (worker) =>
+    worker.handle(broken, async (text, run) => {
+      await run.step("upper", () => text.toUpperCase());
+      throw new Error("broken");
+    }),
+  );
+  const job = await client.enqueue(broken, "a".repeat(1000));
+  await job.ended();
+  const files = fs.readdirSync(store.path).map((name) => join(store.path, name));
+  assert.equal(files.length, 2);
+  for (const file of files) fs.utimesSync(file, 1, 1);
+  const retry = await job.retry();
+  assert.equal(await store.prune(86_400_000), 0);
+
+  await retry.ended();
+  for (const file of files) fs.rmSync(file);
+  await retry.retry();
+  assert.match(warnings.join("\n"), /was retried, but its stored objects were not renewed/);
+  await client.retryMany({ queue: "renewed" });
+  assert.match(warnings.join("\n"), /bulk retry does not renew/);
+});

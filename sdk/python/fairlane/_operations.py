@@ -27,6 +27,7 @@ from ._network._http import BlockingIO, LoopIO, clock, run
 from ._network._shared_waits import NotShared, wait_shared
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
+from ._renewal import renew_objects, warn_not_renewed
 from ._requests import check_atomic, check_count, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
 
@@ -258,7 +259,8 @@ class Operations:
         if call is None:
             if fresh:
                 await self.require_repairs("a fresh retry")
-            return added(await self.core.numbered("JobService/Retry", {"id": str(job), **fresh_field(fresh)}, self._deadline()))
+            answer = await self.core.numbered("JobService/Retry", {"id": str(job), **fresh_field(fresh)}, self._deadline())
+            return added(await renew_objects(self, answer))
         if not isinstance(call, TaskCall):
             raise InvalidArgument(f"retry was given a {type(call).__name__}; pass the new arguments as task.with_args(...)")
         kind = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"].get("kind")
@@ -301,6 +303,8 @@ class Operations:
         service = "JobService" if verb in ("Cancel", "Retry") else "JobControlService"
         if "parent" in selected or "fresh" in fields:
             await self.require_repairs("a fresh retry" if "fresh" in fields else "the filter parent")
+        if verb == "Retry":
+            warn_not_renewed(self)
         changed, before, refused = 0, "0", None
         while True:
             # A step that is repeated passes over what it has changed.

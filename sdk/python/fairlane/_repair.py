@@ -9,6 +9,7 @@ from ._errors import FairlaneError, body_error
 from ._links import Added, added
 from ._messages import JobInfo, _json, read
 from ._network._core import Message, logger
+from ._renewal import warn_not_renewed
 
 if TYPE_CHECKING:
     from ._operations import Operations
@@ -38,6 +39,7 @@ async def plan_repair(operations: Operations, job: int) -> RepairReport:
 async def repair(operations: Operations, job: int) -> Added:
     """Repair a job and return the current one."""
     await operations.require_repairs("a repair")
+    warn_not_renewed(operations)
     answer = await operations.core.numbered("JobService/Retry", {"id": str(job), "repair": True}, operations._deadline())
     report = read(RepairReport, answer.get("repair", {}))
     if report.refused:
@@ -48,6 +50,8 @@ async def repair(operations: Operations, job: int) -> Added:
 async def repair_jobs(operations: Operations, selected: Message, dry_run: bool, limit: int) -> int:
     """Repair the matching jobs, ``limit`` in each request, and return the number of new jobs."""
     await operations.require_repairs("a repair")
+    if not dry_run:
+        warn_not_renewed(operations)
     retried, before, refused = 0, "0", None
     while True:
         message = {"filter": selected, "beforeId": before, "limit": limit, "repair": True, "dryRun": bool(dry_run)}

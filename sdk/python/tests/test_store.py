@@ -18,7 +18,7 @@ from pathlib import Path
 from cluster import shared
 from optional import needs
 
-from fairlane import AsyncClient, Client, DirectoryStore, FairlaneError, InvalidArgument, JobFailed, NewJob, Task, Worker, task
+from fairlane import AsyncClient, Client, DirectoryStore, FairlaneError, InvalidArgument, JobFailed, NewJob, Run, Task, Worker, task
 from fairlane._conversion._payloads import Payloads
 
 IMAGE = os.urandom(3_000_000)
@@ -32,6 +32,12 @@ def flip(image: bytes) -> bytes:
 @task("store.join", queue="stored", max_attempts=1)
 def join(words: list[str], separator: str) -> str:
     return separator.join(words)
+
+
+@task("store.broken", queue="renewed", max_attempts=1)
+def broken(run: Run, text: str) -> None:
+    run.step("upper", text.upper)
+    raise ValueError("broken")
 
 
 class Backwards:
@@ -59,6 +65,26 @@ class StoreTest(unittest.TestCase):
         client = Client(*shared().endpoints, **options)
         self.addCleanup(client.close)
         return client
+
+    def test_a_manual_retry_renews_its_objects_or_warns(self):
+        fl = self.client(store=self.store)
+        with Worker(fl, "renewed:1", [broken]):
+            job = fl.enqueue(broken, "a" * 300_000)
+            self.assertRaises(JobFailed, job.wait, 60)
+        files = list(self.folder.iterdir())
+        self.assertEqual(len(files), 2)
+        for file in files:
+            os.utime(file, (1, 1))
+        retry = job.retry()
+        self.assertEqual(self.store.prune(older_than=86400), 0)
+
+        retry.cancel()
+        files[0].unlink()
+        with self.assertLogs("fairlane", "WARNING") as logs:
+            retry.retry().cancel()
+            fl.retry_jobs(queue="renewed")
+        self.assertRegex(logs.output[0], "was retried, but its stored objects were not renewed.*cannot read")
+        self.assertIn("bulk retry does not renew", logs.output[1])
 
     def test_large_values_travel_by_reference(self):
         fl = self.client(store=self.store)

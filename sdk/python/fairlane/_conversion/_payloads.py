@@ -80,6 +80,11 @@ class Payloads:
             result, _ = self._get(result, what)
         return _codec.decode_result(self.codec, result, what)
 
+    def renew(self, value: bytes) -> None:
+        """Write the object again if ``value`` is a reference, so that its age starts over."""
+        if value.startswith(_REFERENCE):
+            _put(self.store, *self._get(value, "renewal"), "renewal", threshold=-1)
+
     def _get(self, reference: bytes, what: str) -> tuple[bytes, str]:
         """Load a value. The reference can come from an untrusted producer, so only a valid key reaches the store."""
         if self.store is None:
