@@ -64,6 +64,12 @@ func QueueColdStart(value time.Duration) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.ColdStartMs = millis(value) })
 }
 
+// QueueKeepStepValues sets the keep_step_values option.
+// Keep the values, errors and output of steps and signals after their job has succeeded. Default: false.
+func QueueKeepStepValues(value bool) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.KeepStepValues = &value })
+}
+
 // QueueMaxJobs sets the max_jobs option.
 // Maximum number of unfinished jobs in the queue; 0 means no limit.
 func QueueMaxJobs(value int64) QueueOption {

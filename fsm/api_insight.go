@@ -75,6 +75,27 @@ func (i *Insight) JobWithoutPayload(id JobID) *logv1.Job {
 //go:noinline
 func (i *Insight) Current(id JobID) (*logv1.Job, bool) { return i.impl.(*insight).Current(id) }
 
+// LatestRetry returns the newest retry of a job, also through retries of retries, or nil if none is
+// stored. It may lack its payload and result.
+//
+//go:noinline
+func (i *Insight) LatestRetry(id JobID) *logv1.Job { return i.impl.(*insight).LatestRetry(id) }
+
+// PlanRetry is the dry run of a retry that is not a repair. It calls child, unless that is nil, for each
+// descendant that would be retried when its parent enqueues it again.
+//
+//go:noinline
+func (i *Insight) PlanRetry(r *logv1.Retry, child func(*logv1.Job)) (RetryPlan, *logv1.Refusal) {
+	return i.impl.(*insight).PlanRetry(r, child)
+}
+
+// SkippedPrerequisites returns RetryPlan.Skipped for a job.
+//
+//go:noinline
+func (i *Insight) SkippedPrerequisites(j *logv1.Job) []*logv1.Job {
+	return i.impl.(*insight).SkippedPrerequisites(j)
+}
+
 // Steps returns a job's history, oldest first. It is empty if none was kept or the job is unknown.
 //
 //go:noinline
@@ -285,3 +306,14 @@ func (i *Insight) PlanRepair(each func(*logv1.Job)) *RepairPlan {
 func (p *RepairPlan) Add(id JobID, named bool) *logv1.Refusal {
 	return p.impl.(*repairPlan).Add(id, named)
 }
+
+// Children visits the other jobs that are retried when the parents in the plan enqueue them again. Call it
+// after the last Add.
+//
+//go:noinline
+func (p *RepairPlan) Children(visit func(*logv1.Job)) { p.impl.(*repairPlan).Children(visit) }
+
+// Jobs returns the jobs that Next has not returned yet. The slice must not be changed.
+//
+//go:noinline
+func (o *RetryOrder) Jobs() []uint64 { return o.impl.(*retryOrder).Jobs() }

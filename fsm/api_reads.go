@@ -127,7 +127,8 @@ func (m *Machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.
 	m.impl.(*machine).Checkpoints(id, from, visit)
 }
 
-// ListCheckpoints is Checkpoints for a caller that does not need every value.
+// ListCheckpoints is Checkpoints for a caller that does not need every value. It also lists those that a
+// job keeps after it has succeeded.
 //
 //go:noinline
 func (m *Machine) ListCheckpoints(id JobID, from CheckpointKey, visit func(ListedCheckpoint) bool) {
@@ -194,6 +195,11 @@ func (m *Machine) Own(queue string, users []string) *logv1.Counts {
 func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *logv1.Counts {
 	return m.impl.(*machine).OwnWhere(queue, owned)
 }
+
+// LatestRetry is Insight.LatestRetry.
+//
+//go:noinline
+func (m *Machine) LatestRetry(id JobID) *logv1.Job { return m.impl.(*machine).LatestRetry(id) }
 
 // RetryingWhere is OwnWhere for retrying jobs.
 //

@@ -13,8 +13,9 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 	m.batch.out, m.batch.rules, m.batch.commands = Outcome{Index: index, Epoch: m.epoch}, b.GetRules(), b.GetCommands()
 	m.index = index
 	if before := m.rules; b.GetRules() > before {
+		var recoverable []uint64
 		if m.rules = b.GetRules(); before < formatFull && m.rules >= formatFull { // first: what follows can move jobs
-			m.adoptClasses()
+			recoverable = m.adoptClasses()
 			m.raiseKeyLimit()
 		}
 		if m.keepsTurns() {
@@ -27,6 +28,7 @@ func (m *machine) apply(index uint64, b *logv1.Batch, handsOut bool) Outcome {
 		if before < RepairRules && m.rules >= RepairRules {
 			m.adoptLinks()
 		}
+		m.markRecoverable(recoverable)
 	}
 	m.drawKeyOffset(b.GetLeadership())
 	leaseBefore := m.lease

@@ -62,6 +62,8 @@ type Attempt struct {
 	// Cost is what the attempt reported, if HasCost is true.
 	Cost    int64
 	HasCost bool
+	// FailedStep is the step in which the attempt ended unsuccessfully, or nil.
+	FailedStep *logv1.StartedStep
 }
 
 const (
@@ -112,6 +114,9 @@ func (m *machine) Attempts(id JobID) (list []Attempt) {
 		case outcome == attemptRunning:
 			a.StartedMs = step.GetAtMs()
 		default:
+			if name := step.GetFailedStep(); name != "" {
+				a.FailedStep = &logv1.StartedStep{Name: name, StartedMs: step.GetFailedStepStartedMs()}
+			}
 			if a.Outcome, a.EndedMs = outcome, step.GetAtMs(); outcome == attemptFailed {
 				a.Error, a.ErrorTruncated = errorOf(rec, a.Number)
 			}

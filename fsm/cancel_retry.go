@@ -59,7 +59,7 @@ func (m *machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 	if why == logv1.StepKind_STEP_KIND_PARENT_CANCELLED && rec.Job.Attempt == 0 {
 		rec.Job.Error = "cancelled with its parent, job " + number(rec.Job.Resume.Parent)
 	}
-	m.note(rec, why, 0)
+	m.note(rec, why, 0, blameStep(rec.Job)...)
 	if old.Job.State == running {
 		c, _ := m.claims.Get(old.Job.Fence)
 		m.news(c.session)
@@ -74,11 +74,15 @@ func (m *machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 }
 
 func (m *machine) retry(r *logv1.Retry, res *logv1.Result) {
+	if r.GetFromStep() != "" && (r.GetRepair() || r.GetFresh() || r.GetPayload() != nil) {
+		res.Refusal = invalid("from_step", "set", "no repair, fresh or payload together with it")
+		return
+	}
 	if r.GetRepair() {
 		m.repair(r, res)
 		return
 	}
-	made, deduplicated, refusal := m.retryJob(r.GetJob(), retryRequest{payload: r.GetPayload(), fresh: r.GetFresh()})
+	made, deduplicated, refusal := m.retryJob(r.GetJob(), retryRequestOf(r))
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
@@ -92,25 +96,45 @@ func (m *machine) retry(r *logv1.Retry, res *logv1.Result) {
 type retryRequest struct {
 	payload  *logv1.Payload // nil: it keeps its own
 	fresh    bool           // it inherits no checkpoints, as with a payload
+	fromStep string
 	bulk     bool
 	byParent bool
+}
+
+func retryRequestOf(r *logv1.Retry) retryRequest {
+	return retryRequest{payload: r.GetPayload(), fresh: r.GetFresh(), fromStep: r.GetFromStep()}
+}
+
+// retryTarget returns the job that a plain retry copies or, if it is deduplicated, returns.
+func (f *facts) retryTarget(id uint64, r retryRequest) (old *jobRec, deduplicated bool, refusal *logv1.Refusal) {
+	if old, refusal = f.retried(id); refusal != nil {
+		return nil, false, refusal
+	}
+	switch j := old.Job; {
+	case !isUnsuccessful(j.State) && isRetryInPlace(j) && r.payload == nil && r.fromStep == "" && (!r.fresh || ownerOf(j) == j.Id):
+		return old, true, nil
+	case !isUnsuccessful(j.State):
+		return nil, false, wrongState(j.Id, stateName(j.State))
+	case isSuperseded(j):
+		return nil, false, supersededRefusal(j)
+	}
+	return old, false, nil
 }
 
 // retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It is deduplicated if a retry in
 // the job's place is unfinished or has succeeded.
 func (m *machine) retryJob(id uint64, r retryRequest) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
-	old, refusal := m.retried(id)
+	old, deduplicated, refusal := m.retryTarget(id, r)
 	if refusal != nil {
 		return 0, false, refusal
 	}
 	j := old.Job
 	switch {
-	case !isUnsuccessful(j.State) && isRetryInPlace(j) && r.payload == nil && (!r.fresh || ownerOf(j) == j.Id):
+	case deduplicated:
 		return j.Id, true, nil
-	case !isUnsuccessful(j.State):
-		return 0, false, wrongState(j.Id, stateName(j.State))
-	case isSuperseded(j):
-		return 0, false, supersededRefusal(j)
+	case r.fromStep != "":
+		made, refusal = m.retryFromStep(old, r)
+		return made, false, refusal
 	case m.rules >= RepairRules && m.hasPlace(j):
 		made, refusal = m.retryInPlace(old, r)
 		return made, false, refusal

@@ -13,6 +13,7 @@ type checkpoint struct {
 	Value, Output                                jobstore.Value
 	SavedMs, DurationMs, IdleMs, DueMs, HoldMs   int64
 	Number, Order, After, Forgotten, ForgottenAt uint64
+	Cost                                         int64
 	Children                                     []uint64
 	Type                                         logv1.CheckpointType
 	Attempt                                      int32
@@ -23,7 +24,7 @@ type checkpoint struct {
 func (c *checkpoint) record() *logv1.CheckpointRecord {
 	return &logv1.CheckpointRecord{Owner: c.Owner, Job: c.Job, Child: c.Child, Sequence: c.Sequence,
 		Name: c.Name, By: c.By, Parent: c.Parent,
-		SavedMs: c.SavedMs, DurationMs: c.DurationMs, IdleMs: c.IdleMs, DueMs: c.DueMs, HoldMs: c.HoldMs,
+		SavedMs: c.SavedMs, DurationMs: c.DurationMs, IdleMs: c.IdleMs, DueMs: c.DueMs, HoldMs: c.HoldMs, Cost: c.Cost,
 		Number: c.Number, Order: c.Order, After: c.After, Forgotten: c.Forgotten, ForgottenAt: c.ForgottenAt,
 		Children: c.Children, Type: c.Type, Attempt: c.Attempt, TimedOut: c.TimedOut, Echoed: c.Echoed, Failed: c.Failed}
 }
@@ -39,7 +40,7 @@ func (f *facts) loadCheckpoint(body []byte) error {
 	r, err := decode(body, &logv1.CheckpointRecord{})
 	c := &checkpoint{Owner: r.Owner, Job: r.Job, Child: r.Child, Sequence: r.Sequence,
 		Name: r.Name, By: r.By, Parent: r.Parent, Value: jobstore.ValueOf(r.Value), Output: jobstore.ValueOf(r.Output),
-		SavedMs: r.SavedMs, DurationMs: r.DurationMs, IdleMs: r.IdleMs, DueMs: r.DueMs, HoldMs: r.HoldMs,
+		SavedMs: r.SavedMs, DurationMs: r.DurationMs, IdleMs: r.IdleMs, DueMs: r.DueMs, HoldMs: r.HoldMs, Cost: r.Cost,
 		Number: r.Number, Order: r.Order, After: r.After, Forgotten: r.Forgotten, ForgottenAt: r.ForgottenAt,
 		Children: r.Children, Type: r.Type, Attempt: r.Attempt, TimedOut: r.TimedOut, Echoed: r.Echoed, Failed: r.Failed}
 	was, _ := f.checkpoints.Load(c)

@@ -47,7 +47,8 @@ func editResume(j *logv1.Job) *logv1.Resume {
 	j.Resume = &logv1.Resume{Owner: r.GetOwner(), Checkpoints: r.GetCheckpoints(), Bytes: r.GetBytes(), Resumes: r.GetResumes(),
 		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
 		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay(),
-		Finishing: r.GetFinishing(), FullQuota: r.GetFullQuota()}
+		Finishing: r.GetFinishing(), FullQuota: r.GetFullQuota(), Live: r.GetLive(), FailedStep: r.GetFailedStep(), RewoundBy: r.GetRewoundBy(),
+		ValuesDropped: r.GetValuesDropped()}
 	return j.Resume
 }
 
@@ -92,7 +93,7 @@ func (m *machine) checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
 		}
 		seen[k] = true
 	}
-	return firstOf(within("cost", s.Cost, 0, MaxAmount), checkReplay(s))
+	return firstOf(within("cost", s.Cost, 0, MaxAmount), checkReplay(s), checkRunning(s.GetRunning()))
 }
 
 // resumingClaim finds a live claim of a session, which has thereby shown that it can resume jobs.
@@ -157,6 +158,7 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 		m.put(old, rec)
 		old = rec
 	}
+	old = m.noteRunning(old, s)
 	out := &logv1.SaveResult{Cancelled: old.Job.State == cancelled, Replay: m.rules >= ReplayRules}
 	if out.Replay {
 		out.Grant = m.meterSave(s, old.Job)
@@ -167,7 +169,7 @@ func (m *machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
 		_, out.UsedUp = m.admitAttempt(old)
 	}
 	// A cancelled attempt can outlive its job's place, and then saves for the retry that waits for it.
-	if heir, ok := m.current(c.job); ok && (heir.Job.Id == c.job || !isFinal(heir.Job.State) && ownerOf(heir.Job) == ownerOf(old.Job)) {
+	if heir, ok := m.current(c.job); ok && (heir.Job.Id == c.job || !isFinal(heir.Job.State) && keyOwnerOf(heir.Job) == keyOwnerOf(old.Job)) {
 		if out.Replay {
 			res.Refusal = m.saveInOrder(heir, old.Job, s, out)
 		} else {
@@ -319,14 +321,22 @@ func (m *machine) deleteCheckpoints(owner uint64, most int) (deleted int, done b
 	}
 }
 
-// endResume is for the edit of a job that becomes final. An unsuccessful job keeps its checkpoints.
+// endResume is for the edit of a job that becomes final.
 func (m *machine) endResume(j *logv1.Job) {
 	if r := j.Resume.GetReplay(); j.State == failed && r.GetSpared() { // or a manual retry would only repeat the failure
 		editReplay(j).Spared = false
 		m.forgetErrors(j, anyCheckpoint)
 	}
 	r := editResume(j)
-	if r.Suspension = nil; j.State == succeeded {
+	if r.Suspension = nil; j.State != cancelled { // a cancelled attempt can still save steps
+		r.Live = nil
+	}
+	switch {
+	case j.State != succeeded:
+	case m.rules >= ReplayRules:
+		r.FailedStep = ""
+		m.dropStepValues(j)
+	default:
 		m.dropCheckpoints(j)
 		m.ledger.countCheckpoints(j, -r.Bytes)
 		r.Checkpoints, r.Bytes, r.Replay = 0, 0, nil
@@ -342,7 +352,7 @@ func inheritedResume(was *logv1.Job, id uint64, fresh bool) *logv1.Resume {
 		next.Owner = id
 	case r.GetOwner() != 0 || r.GetResumes() || r.GetParent() != 0:
 		next.Owner, next.Checkpoints, next.Bytes, next.Resumes, next.Children = r.Owner, r.Checkpoints, r.Bytes, r.Resumes, r.Children
-		next.Replay = inheritedReplay(r.Replay)
+		next.Replay, next.RewoundBy = inheritedReplay(r.Replay), r.RewoundBy
 	default:
 		return nil
 	}

@@ -106,6 +106,7 @@ func (m *machine) enqueueChild(old *jobRec, child *logv1.NewChild) (uint64, *log
 		n.Priority = parent.Priority
 	}
 	c := &checkpoint{Type: childCheckpoint, Name: child.GetName(), Value: jobstore.ValueOf([]byte(kind)), Job: parent.Id, Attempt: parent.Attempt}
+	c.Sequence = parent.Resume.GetReplay().GetLast()
 	a := admission{resume: &logv1.Resume{Parent: originOf(parent), Name: c.Name, Depth: parent.Resume.GetDepth() + 1, Attached: true}}
 	admit := func() *logv1.Refusal { return m.admit(nil, m.batch.by, n, &a) }
 	if refusal := firstOf(m.roomForCheckpoints(parent, 1, sizeOf(c)), m.onBehalfOfParent(parent, n, admit)); refusal != nil {
@@ -250,6 +251,10 @@ func (m *machine) reviewChild(v *visit, origin uint64) {
 	cancels, detaches := v.job != 0, true
 	if parent, stored := m.current(v.origin); stored {
 		cancels, detaches = parent.Job.Id == v.job || origin < ownerOf(parent.Job), !countsChild(parent.Job, origin)
+		if origin < parent.Job.Resume.GetRewoundBy() {
+			child, _ := m.current(origin)
+			cancels = cancels || m.isForgottenChild(parent.Job, child.Job)
+		}
 	}
 	if cancels {
 		rec, _ := m.current(origin)

@@ -78,7 +78,7 @@ func rowOf(c *logv1.Command) commandRow {
 	case *logv1.Command_Cancel:
 		return commandRow{formatBase, &clients, unitWeight, handling{late, urgent, addsNone, once}}
 	case *logv1.Command_Retry:
-		return commandRow{formatBase, &clients, unitWeight, handling{late, normal, addsJobs, once}}
+		return commandRow{formatBase, &clients, retryWeight, handling{late, normal, addsJobs, once}}
 	case *logv1.Command_CancelMany:
 		return commandRow{formatBase, &clients, bulkWeight, handling{late, normal, addsNone, once}}
 	case *logv1.Command_RetryMany:
@@ -162,6 +162,14 @@ func Queueing(c *logv1.Command) (weight int, isUrgent, isLazy, addsNewJobs bool)
 }
 
 func unitWeight(*logv1.Command) int { return 1 }
+
+// retryWeight allows for a retry from a step, which reads all of the job's checkpoints.
+func retryWeight(c *logv1.Command) int {
+	if c.GetRetry().GetFromStep() != "" {
+		return MaxJobsAtOnce
+	}
+	return 1
+}
 
 func outputWeight(c *logv1.Command) int { return len(c.GetOutput().GetParts()) / itemsPerWeight }
 

@@ -11,6 +11,7 @@ import (
 type queueLive struct {
 	name     string
 	counts   [cancelled + 1]int64 // jobs by state
+	retried  [2]int64             // failed and timed-out jobs that have a retry
 	running  int64                // live claims, whatever the job's state
 	bytes    int64                // of its unfinished jobs, as they were enqueued
 	users    map[string]*queueUser

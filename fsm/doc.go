@@ -27,6 +27,8 @@
 //	kept_results.go   which finished jobs are kept beyond retention
 //	checkpoints, children, suspension, resume_*  resumable jobs
 //	checkpoint_record.go  a checkpoint in memory and in a snapshot
+//	live_attempt, kept_steps  the running and the failed step; what a success keeps of the steps
+//	rewind, retry_plan  a retry from a step; the dry run of a retry
 //	attempt_costs.go  the costs that a job's attempts reported
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their large values are stored; the hand-written codecs
@@ -138,7 +140,9 @@
 //	   children, resumed and unblocked jobs keep their place; parents wait for quotas; allow_children;
 //	   costs are charged at each save, and a resumption pays no estimate; limits on steps;
 //	   idempotency keys are stored as digests, and their lifetime is a setting; jobs keep turns; a
-//	   queue's mode holds in the line "*"; shares count the slots that a job displaces
+//	   queue's mode holds in the line "*"; shares count the slots that a job displaces; running and
+//	   failed steps, and the cost of each step; a success keeps the checkpoints without their values;
+//	   keep_step_values; retries from a step; repairs bring back what a failure cancelled before 9
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -122,10 +122,14 @@ func (m *machine) countHistory(rec *jobRec, by int64) {
 	}
 }
 
-// adoptClasses replaces the index of the earlier formats.
-func (m *machine) adoptClasses() {
+// adoptClasses replaces the index of the earlier formats. It also returns the jobs for markRecoverable,
+// which saves a second pass over the finished jobs.
+func (m *machine) adoptClasses() (recoverable []uint64) {
 	m.owners = newOwners()
 	m.jobs.Scan(true, false, func(id uint64, rec *jobRec) bool {
+		if lacksRecoverable(rec) {
+			recoverable = append(recoverable, id)
+		}
 		if at := (stamp{rec.Job.FinishedMs, id}); m.history.Has(at) {
 			m.countHistory(rec, 1)
 		} else if m.keptByTime.Has(at) {
@@ -133,4 +137,5 @@ func (m *machine) adoptClasses() {
 		}
 		return true
 	})
+	return recoverable
 }

@@ -179,8 +179,9 @@ type ending struct {
 // again follows a failed or lost run, which is charged already: another attempt after the delay, or the final state.
 func (m *machine) again(old, rec *jobRec, delay int64, how ending) {
 	j := rec.Job
+	failedStep := blameStep(j)
 	if how.never || j.Charged >= m.limitsOf(j).maxAttempts() {
-		m.note(rec, how.last, 0)
+		m.note(rec, how.last, 0, failedStep...)
 		m.end(old, rec, how.state, false)
 		m.jobEvent(JobFinished, j)
 		return
@@ -191,11 +192,11 @@ func (m *machine) again(old, rec *jobRec, delay int64, how ending) {
 	worker := j.Worker
 	m.exclude(rec, worker)
 	if delay == 0 {
-		m.note(rec, how.retry, 0)
+		m.note(rec, how.retry, 0, failedStep...)
 		m.pend(old, rec, true)
 	} else {
 		due := later(m.wall, delay)
-		m.note(rec, how.retry, due)
+		m.note(rec, how.retry, due, failedStep...)
 		m.retryAt(old, rec, due)
 	}
 	m.liftOldest(worker)

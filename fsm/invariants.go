@@ -143,6 +143,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	onBoard := m.board.Has(JobID(id))
 	q := c.queue(j.Queue)
 	q.counts[j.State]++
+	q.countRetried(j, 1)
 	c.bytes += r.Size()
 	for f := range r.Finished {
 		c.ended++
@@ -224,7 +225,7 @@ func (c *check) checkQueues() error {
 	for _, name := range sortedKeys(m.queueLive) {
 		want, have := c.queue(name), m.queueLive[name]
 		rec, ok := m.queues.Get(name)
-		if !ok || want.counts != have.counts || want.running != have.running || want.bytes != have.bytes || want.keptResults != have.keptResults || have.rec != rec {
+		if !ok || want.counts != have.counts || want.retried != have.retried || want.running != have.running || want.bytes != have.bytes || want.keptResults != have.keptResults || have.rec != rec {
 			return fmt.Errorf("queue %s counts %v, %d claims; it has %v, %d", name, have.counts, have.running, want.counts, want.running)
 		}
 		first, waits := c.oldest[name]

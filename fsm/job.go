@@ -59,6 +59,7 @@ func (m *machine) put(old, rec *jobRec) {
 	if old != nil {
 		from = old.Job.State
 		q.counts[from]--
+		q.countRetried(old.Job, -1)
 		m.bytes -= old.Size()
 		if rec.Finish != nil && rec.Finish != old.Finish { // a finish that is repeated gets the state to which it led
 			rec.Finish.State = j.State
@@ -66,6 +67,7 @@ func (m *machine) put(old, rec *jobRec) {
 	}
 	checkMove(j, from, j.State)
 	q.counts[j.State]++
+	q.countRetried(j, 1)
 	m.bytes += rec.Size()
 	if from != j.State {
 		m.leaveState(from, old)
@@ -260,4 +262,7 @@ func (m *machine) takeFromHistory(rec *jobRec) {
 // letGo clears what belongs to a run: the job waits again.
 func letGo(j *logv1.Job) {
 	j.Fence, j.Worker, j.Lane, j.StartedMs = 0, "", 0, 0
+	if j.Resume.GetLive() != nil {
+		editResume(j).Live = nil
+	}
 }

@@ -18,7 +18,8 @@ type QueueLoad struct {
 	Backlog
 	// Jobs counts the queue's jobs by logv1.State.
 	Jobs [cancelled + 1]int64
-	// OldestWaitMs is as in QueueStatus.
+	// Retried and OldestWaitMs are as in QueueStatus.
+	Retried      [2]int64
 	OldestWaitMs int64
 	// Demand counts the queue's running jobs, and the pending ones that its pause and its
 	// max_running allow. Machine.Demands also considers limits, users and coordinators.
@@ -34,7 +35,7 @@ func (m *machine) QueueLoads() []QueueLoad {
 			return true
 		}
 		q := m.queueLive[name]
-		load := QueueLoad{Name: name, Backlog: q.backlog(), Jobs: q.counts, OldestWaitMs: -1, Demand: q.running, Evictions: q.evictions}
+		load := QueueLoad{Name: name, Backlog: q.backlog(), Jobs: q.counts, Retried: q.retried, OldestWaitMs: -1, Demand: q.running, Evictions: q.evictions}
 		if id, waits := m.board.Oldest(name); waits {
 			oldest, _ := m.jobs.Look(uint64(id), room)
 			load.OldestWaitMs = m.waited(oldest.Job)

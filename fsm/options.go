@@ -57,6 +57,7 @@ var (
 		{name: "priority_ceiling", least: math.MinInt32, most: math.MaxInt32, since: 8},
 		{name: "affinity_wait_ms", most: mostMillis, since: 8},
 		{name: "cold_start_ms", most: mostMillis, since: formatBounds},
+		{name: "keep_step_values", since: formatReplay},
 	})
 	userBounds = boundsOf(&logv1.UserSettings{}, []bound{
 		{name: "max_jobs", most: mostMillis, since: 8},

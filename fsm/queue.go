@@ -238,6 +238,8 @@ type QueueStatus struct {
 	HasWork bool
 	// Retrying counts the scheduled jobs that have a failed attempt.
 	Retrying int64
+	// Retried counts the failed jobs, and then the timed-out ones, that have a manual retry.
+	Retried [2]int64
 	// History is zero before format version 10.
 	History HistoryDepth
 }
@@ -264,7 +266,7 @@ func (m *machine) QueueStatuses() []QueueStatus {
 func (m *machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
 	name := rec.GetName()
 	q := m.queueLive[name]
-	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, Retrying: q.retrying, OldestWaitMs: -1}
+	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, Retrying: q.retrying, Retried: q.retried, OldestWaitMs: -1}
 	if id, waits := m.board.Oldest(name); waits {
 		oldest, _ := m.jobs.FindActive(uint64(id))
 		s.Oldest, s.OldestWaitMs = oldest.Job, m.waited(oldest.Job)

@@ -12,6 +12,7 @@ type repairPlan struct {
 	insight *insight
 	each    func(*logv1.Job)
 	todo    []func()
+	parents []uint64 // the origins of the retried jobs that have children
 
 	// All by origin.
 	retried, descended, ascended map[uint64]bool
@@ -50,6 +51,13 @@ func (p *repairPlan) Add(id JobID, named bool) *logv1.Refusal {
 		next()
 	}
 	return nil
+}
+
+func (p *repairPlan) Children(visit func(*logv1.Job)) {
+	for _, origin := range p.parents {
+		rec, _ := p.insight.current(origin)
+		p.insight.eachRetriedChild(rec.Job, func(child uint64) bool { return p.retried[child] }, visit)
+	}
 }
 
 func (p *repairPlan) need(j *logv1.Job) *logv1.Refusal {
@@ -115,6 +123,9 @@ func (p *repairPlan) retry(j *logv1.Job) {
 	p.retried[originOf(j)] = true
 	p.Retried++
 	p.each(j)
+	if j.Resume.GetChildren() != nil {
+		p.parents = append(p.parents, originOf(j))
+	}
 	p.later(originOf(j), p.visitDependents)
 }
 

@@ -23,9 +23,39 @@ func isCancelledByFailure(j *logv1.Job) bool {
 }
 
 // IsCancelledOnPurpose reports whether a repair retries a cancelled job only if the caller names it.
-// That includes every job that was cancelled before format version 9.
+// Under format version 9, that includes every job that was cancelled before it.
 func IsCancelledOnPurpose(j *logv1.Job) bool {
 	return j.GetState() == cancelled && !j.GetLineage().GetRecoverable()
+}
+
+// lacksRecoverable reports whether a prerequisite or its batch cancelled a job before format version 9,
+// which noted that only in the job's history.
+func lacksRecoverable(rec *jobRec) (lacks bool) {
+	j := rec.Job
+	if !IsCancelledOnPurpose(j) || j.Prerequisites.GetCause() == 0 && j.Limits.GetBatch() == 0 || j.RetriedAs != 0 || isSuperseded(j) {
+		return false
+	}
+	for _, step := range decodeSteps(rec).GetSteps() {
+		switch step.GetKind() {
+		case logv1.StepKind_STEP_KIND_PREREQUISITE_FAILED:
+			lacks = j.Prerequisites.GetCause() != 0
+		case logv1.StepKind_STEP_KIND_BATCH_CANCELLED:
+			lacks = true
+		case logv1.StepKind_STEP_KIND_CANCEL_CONFIRMED:
+			return false
+		default:
+		}
+	}
+	return lacks
+}
+
+// markRecoverable runs when the state reaches format version 10, for the jobs of lacksRecoverable.
+func (m *machine) markRecoverable(ids []uint64) {
+	for _, id := range ids {
+		if rec, ok := m.jobs.Find(id); ok {
+			m.annotate(rec, 0, func(l *logv1.Lineage) { l.Recoverable = true })
+		}
+	}
 }
 
 // actionFor is for a current job that a repair needs, and that the caller did not name. batchRetried
@@ -56,7 +86,8 @@ func (f *facts) obstacleOf(j *logv1.Job, batchRetried bool) *logv1.Refusal {
 	case IsCancelledOnPurpose(j):
 		return wrongState(j.Id, "cancelled_on_purpose")
 	case j.Resume.GetParent() != 0:
-		if parent, stored := f.current(j.Resume.Parent); stored && (parent.Job.State == cancelled || originOf(j) < ownerOf(parent.Job)) {
+		if parent, stored := f.current(j.Resume.Parent); stored && (parent.Job.State == cancelled || originOf(j) < ownerOf(parent.Job) ||
+			f.isForgottenChild(parent.Job, j)) {
 			return wrongState(j.Id, "abandoned_by_"+number(parent.Job.Id))
 		}
 		return nil

@@ -69,6 +69,15 @@ func (f *facts) checkpointsOf(j *logv1.Job, of logv1.CheckpointType) iter.Seq[*c
 	}
 }
 
+// allCheckpointsOf is checkpointsOf for every type.
+func (f *facts) allCheckpointsOf(j *logv1.Job) iter.Seq[*checkpoint] {
+	return func(yield func(*checkpoint) bool) {
+		if j.Resume.GetCheckpoints() > 0 { // else a follow-up may still be deleting some
+			f.checkpoints.Ascend(&checkpoint{Owner: ownerOf(j)}, func(c *checkpoint) bool { return c.Owner == ownerOf(j) && yield(c) })
+		}
+	}
+}
+
 // usesReplay reports whether a save has a field that came with ReplayRules.
 func usesReplay(s *logv1.SaveCheckpoints) bool {
 	for _, c := range s.GetCheckpoints() {
@@ -76,7 +85,7 @@ func usesReplay(s *logv1.SaveCheckpoints) bool {
 			return true
 		}
 	}
-	return s.GetReplay() || s.GetSteps() != nil || len(s.GetWaits())+len(s.GetEchoed()) > 0 || needsOwnRequest(s)
+	return s.GetReplay() || s.GetSteps() != nil || s.GetRunning() != nil || len(s.GetWaits())+len(s.GetEchoed()) > 0 || needsOwnRequest(s)
 }
 
 // needsOwnRequest reports whether a save has a field that reads all of the job's errors or waits.
@@ -154,7 +163,11 @@ func (m *machine) saveInOrder(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckp
 		editResume(j).Resumes = true
 	}
 	out.Waits = m.pollWaits(j, s.Waits)
+	cost, assigned := unassignedCost(saver), int64(0)
 	for i, c := range list {
+		if c != nil && c.Owner == 0 && c.Type != cursorCheckpoint {
+			c.Cost, assigned = c.Cost+cost-assigned, cost
+		}
 		out.Orders[i] = m.storeOutcome(j, c, s.Replay)
 	}
 	for _, name := range s.Echoed {
@@ -166,6 +179,12 @@ func (m *machine) saveInOrder(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckp
 		m.forgetAfterFailure(j, saver.Fence, s.Forget.Raised)
 	}
 	if j.Resume != old.Job.Resume {
+		m.put(old, rec)
+	}
+	if assigned > 0 { // the saver can be a cancelled job that j has replaced
+		old, _ = m.jobs.Find(saver.Id)
+		rec = old.Edit()
+		editLive(rec.Job).StepCosts += assigned
 		m.put(old, rec)
 	}
 	out.Renewed = j.Charged == 0
@@ -184,8 +203,12 @@ func (m *machine) admitSave(j, saver *logv1.Job, s *logv1.SaveCheckpoints, out *
 		was := m.checkpointOf(j, n.Type, n.Name)
 		c := &checkpoint{Type: n.Type, Name: n.Name, Value: jobstore.ValueOf(n.Value), Job: saver.Id, Attempt: saver.Attempt, Sequence: s.Sequence,
 			DurationMs: n.DurationMs, After: n.After, Parent: n.Parent, IdleMs: n.IdleMs}
+		resent := was != nil && was.Job == saver.Id && was.Attempt == saver.Attempt
+		if resent {
+			c.Cost = was.Cost
+		}
 		switch {
-		case was != nil && was.Job == saver.Id && was.Attempt == saver.Attempt && was.Sequence > s.Sequence:
+		case resent && was.Sequence > s.Sequence:
 			list[i] = was
 		case c.isReplay() && !g.with(c, was).fits(j, errorsPercent):
 			out.Dropped = true

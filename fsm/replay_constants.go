@@ -152,6 +152,8 @@ const (
 	freeReplayBytes  = 16 << 10
 	// MaxReplayNameBytes has room for the name of a step or a signal after a prefix.
 	MaxReplayNameBytes = 160
+	// MaxRunningSteps is how many steps a job shows as running.
+	MaxRunningSteps = 8
 	// A wait counts awaitedChildBytes for each child, which bounds the work of a poll.
 	awaitedChildBytes = 32
 	// A job with more concurrent waits for children than maxWatchedChildren waits for all children.

@@ -74,6 +74,7 @@ func (m *machine) forgetAfterFailure(j *logv1.Job, fence uint64, raised []uint64
 	editReplay(j).ForgotFence = fence
 	numbers := numberSet(raised)
 	causes := slices.DeleteFunc(m.savedErrors(j), func(c *checkpoint) bool { return !numbers[c.Number] })
+	noteRaised(j, causes)
 	if len(causes) > 0 && !slices.ContainsFunc(causes, func(c *checkpoint) bool { return isSettledOutcome(j, c) }) {
 		editReplay(j).Spared = false
 		m.forgetUnsettled(j, causes)

@@ -145,6 +145,7 @@ func (m *machine) beginWait(j *logv1.Job, n *logv1.NewWait) *checkpoint {
 	default:
 		w = w.clone()
 		forgetOutcome(j, w)
+		w.SavedMs, w.DurationMs = m.wall, 0
 	}
 	if w.Job, w.Attempt = j.Id, 0; n.TimeoutMs > 0 {
 		w.DueMs = later(m.wall, n.TimeoutMs)
@@ -199,6 +200,7 @@ func (m *machine) endWaits(j *logv1.Job, ends []waitEnd) {
 		}
 		m.changeCheckpoint(j, end.wait, func(w *checkpoint) {
 			w.Job, w.Order, w.Failed, w.TimedOut = j.Id, nextOrder(j), end.failed, timedOut
+			w.DurationMs = max(cmp.Or(end.atMs, m.wall)-w.SavedMs, 0)
 			if len(w.Children) > 1 && !w.Failed { // it cannot lapse, so one child is enough to show its kind
 				w.Children = []uint64{w.Children[0]}
 			}

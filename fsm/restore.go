@@ -246,6 +246,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 		return fmt.Errorf("job %d has no queue", j.Id)
 	}
 	q.counts[j.State]++
+	q.countRetried(j, 1)
 	m.bytes += rec.Size()
 	for f := range rec.Finished {
 		m.finishes.set(f.GetFence(), j.Id)

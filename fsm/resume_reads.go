@@ -15,7 +15,9 @@ type CheckpointKey struct {
 }
 
 func (m *machine) Checkpoints(id JobID, from CheckpointKey, visit func(c *logv1.CheckpointRecord, needsRetry bool) bool) {
-	m.ListCheckpoints(id, from, func(c ListedCheckpoint) bool { return visit(c.Whole(), c.NeedsRetry) })
+	if rec, ok := m.current(uint64(id)); ok && rec.Job.State != succeeded {
+		m.ListCheckpoints(id, from, func(c ListedCheckpoint) bool { return visit(c.Whole(), c.NeedsRetry) })
+	}
 }
 
 // ListedCheckpoint is a checkpoint whose value and output have not been read.
@@ -53,6 +55,10 @@ func (m *machine) eachCheckpoint(id JobID, from CheckpointKey, visit func(c *che
 			return false
 		case c.Type == signalCheckpoint && !isSet(c, j):
 			return true
+		case j.Resume.ValuesDropped:
+			return visit(withoutValues(c), false)
+		case j.State == succeeded:
+			return visit(c, false)
 		case c.Type == waitCheckpoint && m.isLapsed(j, c):
 			c = c.clone()
 			forgetOutcome(j, c)

@@ -46,7 +46,9 @@ func (c *check) resumableJob(j *logv1.Job) error {
 	replaced := j.Lineage.GetReplaced()
 	if m.rules < ResumeRules || r.Owner > j.Id || r.Parent >= originOf(j) || r.Depth > MaxChildDepth || (r.Depth == 0) != (r.Parent == 0) ||
 		r.Attached && (r.Parent == 0 || replaced) || len(r.Costs) > MaxAttemptCosts || r.Bytes < 0 ||
-		(r.Checkpoints > 0 || r.Bytes > 0) && (!r.Resumes || replaced || j.State == succeeded) ||
+		(r.Checkpoints > 0 || r.Bytes > 0) && (!r.Resumes || replaced || j.State == succeeded && m.rules < ReplayRules) ||
+		r.RewoundBy > j.Id || r.ValuesDropped && j.State != succeeded || len(r.Live.GetRunning()) > MaxRunningSteps ||
+		r.Live != nil && j.State != running && j.State != cancelled ||
 		r.Suspension != nil && (!r.Resumes || j.State != scheduled || IsBlocked(j) || j.Attempt == 0 || j.StartByMs != 0) {
 		return fmt.Errorf("job %d is %v, and has impossible checkpoints, children or costs", j.Id, j.State)
 	}
@@ -110,6 +112,9 @@ func (c *check) checkResume() (err error) {
 		c.bytes += sizeOf(one) + checkpointRecordBytes
 		if one.Type < stepCheckpoint || one.Type > waitCheckpoint || checkCheckpoint(one.Type, one.Name, one.Value.Len()) != nil || one.Child > m.lastJob {
 			err = fmt.Errorf("job %d has an impossible checkpoint", one.Owner)
+		}
+		if m.isQueued(one.Owner, dropsValues) {
+			one = withoutValues(one)
 		}
 		if !m.isQueued(one.Owner, dropsCheckpoints) {
 			tally(d.checkpoints, one.Owner, -1)

@@ -162,6 +162,7 @@ func (m *machine) deleteRecord(rec *jobRec) (work int) {
 	}
 	q := m.liveQueue(j.Queue)
 	q.counts[j.State]--
+	q.countRetried(j, -1)
 	m.bytes -= rec.Size()
 	m.ledger.countFinished(rec, -1)
 	m.ledger.countOutput(j, -m.kept[id])

@@ -150,10 +150,12 @@ func (i *insight) matcher(f JobFilter) func(*jobRec) bool {
 			!slices.ContainsFunc(ranges, func(r idRange) bool { return r.least <= id && id <= r.most }) {
 			return false
 		}
-		match, looks := i.matchesCostly(rec, f.Worker, f.IdempotencyKey, text)
+		match, looks := i.matchesCostly(rec, &f, f.IdempotencyKey, text)
 		return i.spend(looks) && match
 	}
 }
+
+func (o *retryOrder) Jobs() []uint64 { return o.ids }
 
 func (o *retryOrder) Len() int { return len(o.ids) }
 

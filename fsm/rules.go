@@ -67,6 +67,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 			return RepairRules
 		}
 	case *logv1.Command_Retry:
+		if op.Retry.GetFromStep() != "" {
+			return ReplayRules
+		}
 		if op.Retry.GetRepair() || op.Retry.GetFresh() {
 			return RepairRules
 		}

@@ -41,12 +41,19 @@ type JobFilter struct {
 	Batch JobID
 	// Parent selects the children of this job.
 	Parent JobID
+	// Suspended selects the jobs for which IsSuspended is true, and Signal those that wait for this signal.
+	Suspended bool
+	Signal    string
+	// NotRetried selects the jobs that have no manual retry.
+	NotRetried bool
 	// Skip leaves out the jobs for which it is true; nil: none.
 	Skip func(*logv1.Job) bool
 
 	// FinishedFrom <= when the job finished < FinishedBefore, like the bounds on enqueuing. With
 	// either, only final jobs match.
 	FinishedFrom, FinishedBefore int64
+	// Each is called by Count and CountPage for every match; nil: none.
+	Each func(*logv1.Job)
 	// Within says where the jobs that pass Visible are, so that a search need not read the others.
 	Within Within
 	// Hurry is asked at intervals, and ends the page early by returning true; nil: never. Count ignores it.
@@ -60,6 +67,8 @@ type Within struct {
 }
 
 func (f *JobFilter) byFinish() bool { return f.FinishedFrom > 0 || f.FinishedBefore > 0 }
+
+func (f *JobFilter) bySuspension() bool { return f.Suspended || f.Signal != "" }
 
 // names returns the queues and users to look up in the name index.
 func (i *insight) names(f *JobFilter) jobstore.Names {
@@ -118,7 +127,7 @@ func ranLast(rec *jobRec, worker string) (ran bool, looks int) {
 	return ran, len(steps) * looksPerStep
 }
 
-// matches tests all but the IDs, the idempotency key, the error and the worker of a requeued job.
+// matches tests all but the IDs, the idempotency key, the error, the signal and the worker of a requeued job.
 func (f *JobFilter) matches(j *logv1.Job) bool {
 	if f.Kind != "" && f.Kind != j.Kind ||
 		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker && !isRequeued(j) || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
@@ -134,7 +143,7 @@ func (f *JobFilter) matches(j *logv1.Job) bool {
 	if f.Retrying && !IsRetrying(j) || f.Batch != 0 && uint64(f.Batch) != j.Limits.GetBatch() || f.Skip != nil && f.Skip(j) {
 		return false
 	}
-	if f.Parent != 0 && uint64(f.Parent) != j.Resume.GetParent() {
+	if f.Parent != 0 && uint64(f.Parent) != j.Resume.GetParent() || f.bySuspension() && !IsSuspended(j) || f.NotRetried && j.RetriedAs != 0 {
 		return false
 	}
 	for _, want := range f.Labels {
@@ -150,7 +159,7 @@ func (f *JobFilter) halves() (active, final bool) {
 	for _, s := range f.States {
 		active, final = active || !isFinal(s), final || isFinal(s)
 	}
-	return (active || len(f.States) == 0) && !f.byFinish(), (final || len(f.States) == 0) && !f.Retrying
+	return (active || len(f.States) == 0) && !f.byFinish(), (final || len(f.States) == 0) && !f.Retrying && !f.bySuspension()
 }
 
 // idRange holds the numbers from least to most, both included.
@@ -231,7 +240,11 @@ func (i *insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
 }
 
 func (i *insight) CountPage(f JobFilter) (n uint64, next JobID) {
-	next = i.scan(&f, func() bool { return false }, func(*logv1.Job) { n++ })
+	next = i.scan(&f, func() bool { return false }, func(j *logv1.Job) {
+		if n++; f.Each != nil {
+			f.Each(j)
+		}
+	})
 	return n, next
 }
 
@@ -280,7 +293,7 @@ func (i *insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 		if !f.matches(rec.Job) {
 			return true
 		}
-		match, looks := i.matchesCostly(rec, f.Worker, key, text)
+		match, looks := i.matchesCostly(rec, f, key, text)
 		if budget -= looks; match {
 			found(rec.Job)
 		}
@@ -307,10 +320,13 @@ func (i *insight) resolveOrigins(f *JobFilter) {
 }
 
 // matchesCostly tests the conditions that cost extra, and returns that cost. text is in lower case.
-func (i *insight) matchesCostly(rec *jobRec, worker, key, text string) (match bool, looks int) {
+func (i *insight) matchesCostly(rec *jobRec, f *JobFilter, key, text string) (match bool, looks int) {
 	j, match := rec.Job, true
-	if worker != "" && isRequeued(j) {
-		match, looks = ranLast(rec, worker)
+	if f.Worker != "" && isRequeued(j) {
+		match, looks = ranLast(rec, f.Worker)
+	}
+	if match && f.Signal != "" {
+		match, looks = i.awaitsSignal(j, f.Signal), looks+looksPerKeyLookup
 	}
 	if match && key != "" {
 		match, looks = i.keyHolder(j.User, key) == j.Id, looks+looksPerKeyLookup

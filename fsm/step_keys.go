@@ -24,7 +24,7 @@ func (m *machine) drawKeyOffset(leadership uint64) {
 
 func (f *facts) keyOffsetOf(j *logv1.Job) uint64 {
 	for _, o := range slices.Backward(f.keyOffsets) {
-		if ownerOf(j) > o.AfterJob {
+		if keyOwnerOf(j) > o.AfterJob {
 			return o.Offset
 		}
 	}

@@ -38,6 +38,8 @@ const (
 	stepRequestedPriority = protowire.Number(11)
 	stepInsertFront       = protowire.Number(12)
 	stepReason            = protowire.Number(13)
+	stepFailedStep        = protowire.Number(14)
+	stepFailedStepStarted = protowire.Number(15)
 )
 
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
@@ -113,7 +115,7 @@ func (p stepParts) readable() bool {
 		for n >= 0 && len(body) > 0 {
 			var field protowire.Number
 			var kind protowire.Type
-			if field, kind, n = protowire.ConsumeTag(body); n < 0 || (kind == protowire.BytesType) != (field == stepWorker || field == stepBy) {
+			if field, kind, n = protowire.ConsumeTag(body); n < 0 || (kind == protowire.BytesType) != (field == stepWorker || field == stepBy || field == stepFailedStep) {
 				return false
 			}
 			if field > protowire.MaxValidNumber { // ConsumeTag accepts these, and Unmarshal does not

@@ -121,6 +121,9 @@ func (m *machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
 	case isFinal(j.State):
 		res.Refusal = wrongState(j.Id, stateName(j.State))
 	case !isSet(was, j) && !m.hasTimedOut(j, s.GetName()):
+		if m.rules >= ReplayRules && !m.awaitsSignal(j, s.GetName()) && m.openWaitFor(j, s.GetName()) == nil {
+			out.Early, out.Awaited = true, j.Resume.GetSuspension().GetSignal()
+		}
 		out.State, res.Refusal = m.storeSignal(old, was, s)
 		out.Stored = true
 	case was == nil || was.TimedOut:

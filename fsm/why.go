@@ -28,6 +28,8 @@ type WhyAnswer struct {
 	BlockedBy *logv1.Job
 	// NeedsRetry are some of the jobs, at any depth, that must be retried before a job that a prerequisite cancelled can run.
 	NeedsRetry []JobID
+	// LatestRetry is as Insight.LatestRetry returns it.
+	LatestRetry *logv1.Job
 }
 
 // LaneName names a lane of a live worker.
@@ -165,7 +167,7 @@ func (i *insight) Why(id JobID) (*WhyAnswer, bool) {
 	if !ok {
 		return nil, false
 	}
-	a := &WhyAnswer{Job: i.jobs.Whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id)}
+	a := &WhyAnswer{Job: i.jobs.Whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id), LatestRetry: i.LatestRetry(id)}
 	i.followPrerequisites(a)
 	if rec.Job.State == running {
 		a.Constraints = i.bindsStep(rec.Job)

@@ -58,9 +58,12 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		out.StateMs, _ = m.Clocks()
 		if caughtUp { // else they would be those of long ago
 			out.Totals = totalsAnswer(m.Totals(), m.Queues())
-			out.Totals.Jobs.Retrying = m.Backlog(func(string) bool { return true }).Retrying
-			if c := access.From(ctx); c.Prefix() != "" {
-				out.Totals.Jobs = sumOfLoads(slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) }))
+			c := access.From(ctx)
+			seen := sumOfLoads(slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) }))
+			if all := out.Totals.Jobs; c.Prefix() == "" { // it includes the finished jobs of deleted queues
+				all.Retrying, all.FailedRetried, all.TimedOutRetried = seen.Retrying, seen.FailedRetried, seen.TimedOutRetried
+			} else {
+				out.Totals.Jobs = seen
 			}
 			out.Totals.Own = ownCounts(ctx, m, "")
 		}

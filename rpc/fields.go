@@ -297,6 +297,7 @@ func (f *fields) filter(r *v1.JobFilter) {
 	f.text("filter.worker", r.GetWorker(), fsm.MaxTextBytes)
 	f.atMost("filter.ids", len(r.GetIds()), maxPage, "IDs", "")
 	f.text("filter.idempotency_key", r.GetIdempotencyKey(), fsm.MaxKeyBytes)
+	f.text("filter.signal", r.GetSignal(), fsm.MaxCheckpointNameBytes)
 	f.text("filter.error_contains", r.GetErrorContains(), maxSearchBytes)
 }
 

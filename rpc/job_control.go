@@ -135,12 +135,6 @@ func retryWithPayloadCommand(r *v1.RetryWithPayloadRequest) *logv1.Command {
 	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId(), Payload: payload}}}
 }
 
-func aboutRetryWithPayload(r *v1.RetryWithPayloadRequest) []string { return aboutRetried(r.GetId()) }
-
-func retryWithPayloadResponse(_ *v1.RetryWithPayloadRequest, result *logv1.Result) (*v1.RetryWithPayloadResponse, error) {
-	return &v1.RetryWithPayloadResponse{Id: result.GetRetry().GetJob(), Position: convert.PositionOf(result)}, nil
-}
-
 func deleteJobCommand(r *v1.DeleteJobRequest) *logv1.Command {
 	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: r.GetId()}}}
 }
@@ -193,7 +187,7 @@ func (s *server) listAttempts(ctx context.Context, r *v1.ListAttemptsRequest) (*
 		}
 		out.Attempts = append(out.Attempts, &v1.Attempt{
 			Number: a.Number, Worker: a.Worker, StartedMs: a.StartedMs, EndedMs: a.EndedMs, Outcome: a.Outcome,
-			Error: a.Error, ErrorTruncated: a.ErrorTruncated, Cost: cost,
+			Error: a.Error, ErrorTruncated: a.ErrorTruncated, Cost: cost, FailedStep: convert.StartedStepAnswer(a.FailedStep),
 		})
 	}
 	return out, nil

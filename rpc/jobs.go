@@ -152,7 +152,7 @@ func cancelResponse(_ *v1.CancelRequest, result *logv1.Result) (*v1.CancelRespon
 }
 
 func retryCommand(r *v1.RetryRequest) *logv1.Command {
-	retry := &logv1.Retry{Job: r.GetId(), Repair: r.GetRepair(), Fresh: r.GetFresh()}
+	retry := &logv1.Retry{Job: r.GetId(), Repair: r.GetRepair(), Fresh: r.GetFresh(), FromStep: r.GetFromStep()}
 	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: retry}}
 }
 
@@ -163,19 +163,26 @@ func aboutRetried(id uint64) []string {
 var getJob = lookup(checkJobID, (*server).getJob, (*peer).Get)
 
 func (s *server) getJob(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
-	var job *logv1.Job
+	var job, latest *logv1.Job
 	var effective *logv1.Limits
 	var adjusted []fsm.Adjustment
 	out := &v1.GetResponse{}
 	s.node.View(func(m *fsm.Machine) {
-		job, _ = m.Job(fsm.JobID(r.GetId()))
-		effective, adjusted = m.Effective(fsm.JobID(r.GetId()))
+		id := fsm.JobID(r.GetId())
+		if r.GetCurrent() {
+			id = cmp.Or(fsm.JobID(m.LatestRetry(id).GetId()), id)
+		}
+		if job, _ = m.Job(id); job.GetRetriedAs() != 0 {
+			latest = m.LatestRetry(id)
+		}
+		effective, adjusted = m.Effective(id)
 		out.Index = m.AppliedIndex()
 	})
 	if job == nil || job.GetValuesDropped() && !r.GetAllowDropped() {
-		return nil, jobGone(r.GetId(), job)
+		return nil, jobGone(cmp.Or(job.GetId(), r.GetId()), job)
 	}
 	out.Job, out.Adjustments = convert.JobAnswer(job), explain.Adjustments(adjusted)
+	markCurrent(out.Job, latest)
 	out.EffectiveLimits, _ = convert.LimitsAnswer(effective)
 	return out, nil
 }
@@ -300,7 +307,7 @@ func checkList(r *v1.ListRequest) error {
 // searchesHidden reports whether a filter selects by something that others' jobs do not show.
 func searchesHidden(f *fsm.JobFilter) bool {
 	return f.User != "" || f.Kind != "" || f.Schedule != "" || f.Worker != "" || len(f.Labels) > 0 ||
-		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0 || f.Parent != 0
+		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0 || f.Parent != 0 || f.Suspended || f.Signal != "" || f.NotRetried
 }
 
 // listFilter selects what a list or an export shows the caller, which can include redacted jobs.
@@ -335,7 +342,9 @@ func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListRespo
 	}
 	for _, job := range page.Jobs {
 		listed := convert.JobSummary(job)
-		listed.Line = insight.Line(job)
+		if listed.Line = insight.Line(job); job.GetRetriedAs() != 0 {
+			markCurrent(listed, insight.LatestRetry(fsm.JobID(job.GetId())))
+		}
 		if reasons != nil {
 			listed.WaitReason, _ = explain.Brief(reasons.Of(fsm.JobID(job.GetId())))
 		}

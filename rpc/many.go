@@ -37,6 +37,8 @@ type manyCall struct {
 	skips func(*logv1.Job) bool
 	// command changes the selected jobs.
 	command func(ids []uint64) *logv1.Command
+	// each sees the jobs that a dry run counts; it can be nil.
+	each func(*fsm.Insight, fsm.JobFilter, *logv1.Job)
 }
 
 // manyStep is what one step, or a dry run, did.
@@ -123,6 +125,9 @@ func (s *server) countMany(ctx context.Context, c manyCall) (manyStep, error) {
 	var step manyStep
 	err := s.paced(ctx, func(ctx context.Context) {
 		insight := s.insight(ctx)
+		if plain := filter; c.each != nil {
+			filter.Each = func(job *logv1.Job) { c.each(insight, plain, job) }
+		}
 		if step.index = insight.Index(); c.GetMaxLooked() == 0 {
 			step.matched = insight.Count(filter)
 			return
@@ -151,7 +156,8 @@ func checkMany(r manyRequest, done string, from []v1.JobState) error {
 	var f fields
 	filter := r.GetFilter()
 	f.check(proto.Size(filter) > 0, "filter", "empty, which would match every job", "set at least one of queue, user, kind, states, labels, "+
-		"enqueued_from_ms, enqueued_before_ms, finished_from_ms, finished_before_ms, id_prefix, schedule, worker, ids, idempotency_key, error_contains or retrying")
+		"enqueued_from_ms, enqueued_before_ms, finished_from_ms, finished_before_ms, id_prefix, schedule, worker, ids, idempotency_key, error_contains, retrying, "+
+		"suspended or signal")
 	f.filter(filter)
 	f.check(!compat.ByFinishTime(filter) || slices.ContainsFunc(from, isFinal), "filter", "limited by finish time, but a finished job cannot be "+done,
 		"omit finished_from_ms and finished_before_ms")
@@ -206,17 +212,20 @@ func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.Ret
 		return job.GetRetriedAs() != 0 || job.GetLineage().GetSupersededBy() != 0
 	}}
 	if r.GetDryRun() {
-		step, err := s.countMany(ctx, c)
-		return &v1.RetryManyResponse{Matched: step.matched, NextBeforeId: step.next, Index: step.index}, err
+		return s.planRetryMany(ctx, c)
 	}
 	var order *fsm.RetryOrder
+	var warnings bulkWarnings
 	_, step, err := s.selectMany(ctx, c, func(insight *fsm.Insight, filter fsm.JobFilter, page []uint64) {
-		order = insight.RetryOrder(filter, page)
+		order, warnings = insight.RetryOrder(filter, page), bulkWarnings{insight: insight, filter: filter}
+		for _, id := range order.Jobs() {
+			warnings.add(ctx, insight.JobWithoutPayload(fsm.JobID(id)))
+		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	out := &v1.RetryManyResponse{Matched: uint64(order.Len()), NextBeforeId: step.next, Index: step.index}
+	out := &v1.RetryManyResponse{Matched: uint64(order.Len()), NextBeforeId: step.next, Index: step.index, Warnings: warnings.list}
 	for ids := order.Next(nil); len(ids) > 0; ids = order.Next(step.outcomes) {
 		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids, Fresh: r.GetFresh()}}})
 		if err != nil {

@@ -52,7 +52,7 @@ var api = []struct {
 	{access.Clients, everybody, small, onLeader(checkRetryMany, (*server).retryMany, (*peer).RetryMany, dryRun)},
 	{access.Clients, everybody, small, logged(checkUpdateJob, updateJobCommand, aboutUpdate, updateJobResponse, (*peer).UpdateJob)},
 	{access.Clients, everybody, small, onLeader(checkUpdateMany, (*server).updateMany, (*peer).UpdateMany, dryRun)},
-	{access.Clients, everybody, large, logged(checkRetryWithPayload, retryWithPayloadCommand, aboutRetryWithPayload, retryWithPayloadResponse, (*peer).RetryWithPayload)},
+	{access.Clients, everybody, large, onLeader(checkRetryWithPayload, (*server).retryWithPayload, (*peer).RetryWithPayload)},
 	{access.Clients, everybody, small, logged(checkJobChange, deleteJobCommand, aboutDelete, deleteJobResponse, (*peer).DeleteJob)},
 	{access.Clients, everybody, small, onLeader(checkDeleteMany, (*server).deleteMany, (*peer).DeleteMany, dryRun)},
 	{access.Readers, everybody, small, lookup(checkJobID, (*server).listAttempts, (*peer).ListAttempts)},

@@ -55,6 +55,8 @@ func versionNeeded(request any) uint32 {
 		needs = waitResultsVersion
 	} else if _, ok := request.(*v1.ListKindsRequest); ok {
 		needs = listKindsVersion
+	} else if usesTimeline(request) {
+		needs = compat.TimelineVersion
 	} else if addsLimit(request) {
 		needs = fsm.AddLimitRules
 	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {
@@ -75,6 +77,19 @@ func versionNeeded(request any) uint32 {
 		return 0
 	}
 	return needs
+}
+
+// usesTimeline reports whether a request uses a field that came with compat.TimelineVersion.
+func usesTimeline(request any) bool {
+	switch r := request.(type) {
+	case *v1.RetryRequest:
+		return r.GetFromStep() != "" || r.GetDryRun() && !r.GetRepair()
+	case *v1.SetQueueRequest:
+		return compat.TimelineSetting(r.GetSettings()) != ""
+	case interface{ GetFilter() *v1.JobFilter }:
+		return compat.TimelineFilter(r.GetFilter()) != ""
+	}
+	return false
 }
 
 func addsLimit(request any) bool {

@@ -24,7 +24,8 @@ const (
 
 func checkRetry(r *v1.RetryRequest) error {
 	var f fields
-	f.check(r.GetRepair() || !r.GetDryRun(), "dry_run", "set without repair", "set repair too, or omit dry_run")
+	f.text("from_step", r.GetFromStep(), fsm.MaxCheckpointNameBytes)
+	f.check(r.GetFromStep() == "" || !r.GetRepair() && !r.GetFresh(), "from_step", "set together with repair or fresh", "set only one of them")
 	if err := cmp.Or(f.result(), checkFresh(r)); err != nil {
 		return err
 	}
@@ -45,7 +46,18 @@ func checkFresh(r retryRequest) error {
 
 // retry adds to a repair's response what has happened since its command, so a resend can report more.
 func (s *server) retry(ctx context.Context, r *v1.RetryRequest) (*v1.RetryResponse, error) {
-	if r.GetDryRun() || r.GetRepair() && !access.From(ctx).SeesAll() {
+	if !r.GetRepair() && r.GetDryRun() {
+		return s.planRetry(ctx, r)
+	}
+	if !r.GetRepair() {
+		result, warnings, err := s.retryOne(ctx, retryCommand(r))
+		if err != nil {
+			return nil, err
+		}
+		done := result.GetRetry()
+		return &v1.RetryResponse{Id: done.GetJob(), Deduplicated: done.GetDeduplicated(), Position: convert.PositionOf(result), Warnings: warnings}, nil
+	}
+	if r.GetDryRun() || !access.From(ctx).SeesAll() {
 		plan, err := s.planRepair(ctx, r.GetId())
 		// The machine decides other refusals, because a resend must get its stored result.
 		if reason, _, _ := rpcerr.ReasonOf(err); r.GetDryRun() || err != nil && reason != rpcerr.UnknownJob && reason != rpcerr.WrongState {
@@ -57,11 +69,8 @@ func (s *server) retry(ctx context.Context, r *v1.RetryRequest) (*v1.RetryRespon
 		return nil, err
 	}
 	done := result.GetRetry()
-	out := &v1.RetryResponse{Id: done.GetJob(), Deduplicated: done.GetDeduplicated(), Position: convert.PositionOf(result)}
-	if r.GetRepair() {
-		out.Repair = reportAnswer(s.awaitRepair(ctx, done.GetRepair(), time.Now().Add(repairWait)))
-	}
-	return out, nil
+	return &v1.RetryResponse{Id: done.GetJob(), Deduplicated: done.GetDeduplicated(), Position: convert.PositionOf(result),
+		Repair: reportAnswer(s.awaitRepair(ctx, done.GetRepair(), time.Now().Add(repairWait)))}, nil
 }
 
 // planRepair is the dry run of one job's repair. It fails if the caller's key does not cover every job.
@@ -97,24 +106,27 @@ func (s *server) planRepair(ctx context.Context, id uint64) (report *v1.RepairRe
 type plannedJobs struct {
 	ctx     context.Context
 	jobs    []*v1.Job
+	count   uint64
 	bytes   int
 	foreign uint64 // the first job that the caller's key does not cover
 }
 
 func (p *plannedJobs) add(job *logv1.Job) {
-	switch {
+	switch p.count++; {
 	case !ownJob(p.ctx, job):
 		if p.foreign == 0 {
 			p.foreign = job.GetId()
 		}
-	case len(p.jobs) < maxPlannedJobs && p.bytes < maxPageBytes:
+	case len(p.jobs) < maxPlannedJobs && p.bytes < maxPageBytes/2: // a report has two lists
 		listed := convert.JobSummary(job)
 		p.jobs, p.bytes = append(p.jobs, listed), p.bytes+sizeInJSON(listed)
 	}
 }
 
 func (p *plannedJobs) answer(plan *fsm.RepairPlan) *v1.RepairReport {
-	out := reportAnswer(plan.RepairReport, true)
+	out, children := reportAnswer(plan.RepairReport, true), plannedJobs{ctx: p.ctx}
+	plan.Children(children.add)
+	out.Children, out.ChildCount = children.jobs, children.count
 	if out.Jobs = p.jobs; p.foreign != 0 && out.Refused == nil {
 		out.Refused = refusedInRepair(p.foreign, &logv1.Refusal{Reason: logv1.Reason_REASON_NOT_YOURS,
 			Params: []*logv1.Param{{Key: "key", Value: access.From(p.ctx).Name}, {Key: "what", Value: "job"}}})

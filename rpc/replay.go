@@ -25,6 +25,7 @@ func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
 	f.atMost("echoed", len(r.GetEchoed()), fsm.MaxJobsAtOnce, "names", " per request")
 	f.atMost("forget.raised", len(r.GetForget().GetRaised()), fsm.MaxReplayRecords, "numbers", "")
 	f.between("busy_ms", r.GetBusyMs(), 0, fsm.MaxDurationMs, "ms")
+	f.atMost("running.steps", len(r.GetRunning().GetSteps()), fsm.MaxRunningSteps, "steps", "")
 	if check := r.GetCheckPath(); check != nil {
 		f.checkpointName("check_path.signal", check.GetSignal())
 		f.skipped("check_path.skipped", check.GetSkipped())
@@ -34,6 +35,10 @@ func (f *fields) replay(r *v1.SaveCheckpointsRequest) {
 	}
 	for _, name := range r.GetEchoed() {
 		f.checkpointName("echoed", name)
+	}
+	for _, step := range r.GetRunning().GetSteps() {
+		f.checkpointName("running.steps.name", step.GetName())
+		f.between("running.steps.duration_ms", step.GetDurationMs(), 0, fsm.MaxDurationMs, "ms")
 	}
 	children := 0
 	for i, w := range r.GetWaits() {
@@ -54,6 +59,12 @@ func addReplay(save *logv1.SaveCheckpoints, r *v1.SaveCheckpointsRequest) {
 	for _, w := range r.GetWaits() {
 		save.Waits = append(save.Waits, &logv1.NewWait{Name: w.GetName(), TimeoutMs: w.GetTimeoutMs(), Children: w.GetChildren(),
 			After: w.GetAfter(), Parent: w.GetParent(), IdleMs: w.GetIdleMs()})
+	}
+	if running := r.GetRunning(); running != nil {
+		save.Running = &logv1.RunningSteps{}
+		for _, step := range running.GetSteps() {
+			save.Running.Steps = append(save.Running.Steps, &logv1.RunningStep{Name: step.GetName(), DurationMs: step.GetDurationMs()})
+		}
 	}
 	if forget := r.GetForget(); forget != nil {
 		save.Forget = &logv1.ForgetErrors{Raised: forget.GetRaised()}

@@ -162,16 +162,22 @@ func signalJobCommand(r *v1.SignalJobRequest) *logv1.Command {
 
 func aboutSignal(r *v1.SignalJobRequest) []string { return []string{"job", number(r.GetId())} }
 
-func signalJobResponse(_ *v1.SignalJobRequest, result *logv1.Result) (*v1.SignalJobResponse, error) {
+func signalJobResponse(r *v1.SignalJobRequest, result *logv1.Result) (*v1.SignalJobResponse, error) {
 	done := result.GetSignal()
-	return &v1.SignalJobResponse{Stored: done.GetStored(), Id: done.GetJob(), State: v1.JobState(done.GetState()), Position: convert.PositionOf(result)}, nil
+	out := &v1.SignalJobResponse{Stored: done.GetStored(), Id: done.GetJob(), State: v1.JobState(done.GetState()), Position: convert.PositionOf(result),
+		Early: done.GetEarly()}
+	if done.GetAwaited() != "" {
+		out.Warning = fmt.Sprintf("Job %d waits for the signal %q, not for %q. It keeps that signal for a later wait, and stays suspended.",
+			done.GetJob(), done.GetAwaited(), r.GetName())
+	}
+	return out, nil
 }
 
 func checkListCheckpoints(r *v1.ListCheckpointsRequest) error {
 	var f fields
 	f.requiredID("id", r.GetId())
 	f.enum("type", int32(r.GetType()), v1.CheckpointType_name)
-	f.text("name", r.GetName(), fsm.MaxCheckpointNameBytes)
+	f.text("name", r.GetName(), fsm.MaxReplayNameBytes)
 	f.check(r.GetName() == "" || r.GetType() != 0, "name", "set without type", "set type too, because each type has its own names")
 	f.text("after", r.GetAfter(), len("1:")+fsm.MaxReplayNameBytes)
 	_, readable := checkpointAfter(r.GetAfter())
@@ -192,6 +198,7 @@ type checkpointPage struct {
 	request *v1.ListCheckpointsRequest
 	out     *v1.ListCheckpointsResponse
 	bytes   int
+	dropped bool // the job has no values
 }
 
 func (p *checkpointPage) start() fsm.CheckpointKey {
@@ -217,7 +224,7 @@ func (p *checkpointPage) add(c fsm.ListedCheckpoint) (more bool) {
 		p.out.NextAfter = strconv.Itoa(int(last.Type)) + ":" + last.Name
 		return false
 	}
-	listed.NeedsRetry = c.NeedsRetry
+	listed.NeedsRetry, listed.ValueDropped = c.NeedsRetry, p.dropped && listed.Child == 0
 	p.out.Checkpoints = append(p.out.Checkpoints, listed)
 	return true
 }
@@ -240,7 +247,9 @@ func (s *server) listCheckpoints(ctx context.Context, r *v1.ListCheckpointsReque
 		case !ownJob(ctx, job) && (holder == "" || holder != caller.Name):
 			err = notYours(ctx, "job")
 		default:
-			m.ListCheckpoints(id, page.start(), page.add)
+			if page.dropped = job.GetResume().GetValuesDropped(); r.GetKept() || job.GetState() != logv1.State_STATE_SUCCEEDED {
+				m.ListCheckpoints(id, page.start(), page.add)
+			}
 			out, page.out.Index = page.out, m.AppliedIndex()
 		}
 	})

@@ -52,6 +52,8 @@ func sumOfLoads(loads []fsm.QueueLoad) *v1.QueueCounts {
 		sum.TimedOut += jobs[logv1.State_STATE_TIMED_OUT]
 		sum.Cancelled += jobs[logv1.State_STATE_CANCELLED]
 		sum.Retrying += loads[i].Retrying
+		sum.FailedRetried += loads[i].Retried[0]
+		sum.TimedOutRetried += loads[i].Retried[1]
 	}
 	return sum
 }

@@ -14,6 +14,7 @@ var generatedGoOptions = map[string]any{
 	"affinity_wait":        fairlane.QueueAffinityWait,
 	"worker_backoff":       fairlane.QueueWorkerBackoff,
 	"cold_start":           fairlane.QueueColdStart,
+	"keep_step_values":     fairlane.QueueKeepStepValues,
 	"max_jobs":             fairlane.QueueMaxJobs,
 	"max_bytes":            fairlane.QueueMaxBytes,
 	"max_run_ceiling":      fairlane.QueueMaxRunCeiling,

@@ -46,6 +46,8 @@ var table = []Option{
 		Help: "first pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe"},
 	{Name: "cold_start", Scopes: Queue, Unit: Duration, Max: tenYears, Zero: "a worker is always expected", Default: "0s",
 		Help: "how long an autoscaler takes to provide a worker; a missing worker raises no alert within that time"},
+	{Name: "keep_step_values", Scopes: Queue, Unit: Bool, Default: "false",
+		Help: "keep the values, errors and output of steps and signals after their job has succeeded"},
 
 	// Quotas and ceilings.
 	{Name: "max_jobs_per_user", Scopes: Cluster, Max: unbounded, Of: "jobs", Zero: "no limit", Default: "0",

@@ -76,8 +76,8 @@ func blockerText(a *fsm.WhyAnswer) string {
 func nextStepText(a *fsm.WhyAnswer) string {
 	j, repair := a.Job, fmt.Sprintf("fairlane job repair %d", a.Job.GetId())
 	switch ids := idsOf(a.NeedsRetry); {
-	case j.GetLineage().GetReplaced():
-		return fmt.Sprintf(" Job %d took its place.", j.GetRetriedAs())
+	case j.GetRetriedAs() != 0:
+		return retriedSummary(a)
 	case j.GetResume().GetFailedChild() != 0:
 		return fmt.Sprintf(" Its child, job %d, did not succeed. A retry continues from the job's checkpoints, and retries that child (%s).",
 			j.GetResume().GetFailedChild(), repair)

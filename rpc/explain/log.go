@@ -320,6 +320,9 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 		if op.Retry.GetRepair() {
 			return fmt.Sprintf("repair job %d", op.Retry.GetJob()), true
 		}
+		if op.Retry.GetFromStep() != "" { // the name is user data
+			return fmt.Sprintf("retry job %d from a step", op.Retry.GetJob()), true
+		}
 		return fmt.Sprintf("retry job %d", op.Retry.GetJob()) + freshWords(op.Retry.GetFresh()), true
 	case *logv1.Command_UpdateJob:
 		return fmt.Sprintf("update job %d:%s", op.UpdateJob.GetJob(), updateWords(op.UpdateJob.GetUpdate())), true

@@ -2,11 +2,13 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/errtext"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/shell"
 )
 
@@ -27,14 +29,47 @@ func suspendedText(a *fsm.WhyAnswer) string {
 	if len(waits) > 0 {
 		text += ": " + strings.Join(waits, ", and ")
 	}
-	send := ". Send it with "
+	send := ". Send it with the JSON value that its handler expects, such as "
 	if len(waits) > 1 {
-		text, send = text+". The first of these to end resumes it", ". Send a signal with "
+		text, send = text+". The first of these to end resumes it", ". Send a signal with the JSON value that its handler expects, such as "
 	}
 	if len(commands) > 0 {
 		text += send + strings.Join(commands, " or ")
 	}
 	return text + "." + blockerText(a)
+}
+
+// runningStepsText follows the summary of a running job.
+func runningStepsText(a *fsm.WhyAnswer) (text string) {
+	for _, step := range a.Job.GetResume().GetLive().GetRunning() {
+		text += fmt.Sprintf(" Its step %q has run for %s.", step.GetName(), spanText(a.ClockMs-step.GetStartedMs()))
+	}
+	return text
+}
+
+// failedStepText follows the summary of a job whose latest attempt ended in a step.
+func failedStepText(a *fsm.WhyAnswer) string {
+	for _, step := range slices.Backward(a.Steps.GetSteps()) {
+		if name := step.GetFailedStep(); name != "" {
+			text := fmt.Sprintf(" Attempt %d ended in the step %q", step.GetAttempt(), name)
+			if reported := step.GetKind() <= logv1.StepKind_STEP_KIND_DISCARDED; reported && a.Job.GetError() != "" {
+				text += ", with the error " + strconv.Quote(errtext.Summary(a.Job.GetError()))
+			}
+			return text + "."
+		}
+		if step.GetKind() == logv1.StepKind_STEP_KIND_CLAIMED {
+			break
+		}
+	}
+	return ""
+}
+
+// inStepText follows an event of the history that ended an attempt in a step.
+func inStepText(step *logv1.Step) string {
+	if step.GetFailedStep() == "" {
+		return ""
+	}
+	return fmt.Sprintf(" (in the step %q)", step.GetFailedStep())
 }
 
 // awaitedQuota describes the quota for which a job is suspended, or is empty.
@@ -69,7 +104,7 @@ func signalCommand(a *fsm.WhyAnswer, signal string) string {
 	if strings.ContainsFunc(signal, func(r rune) bool { return !strconv.IsPrint(r) }) {
 		signal = "NAME"
 	}
-	return fmt.Sprintf("fairlane job signal %d %s", a.Job.GetId(), shell.Args(signal))
+	return fmt.Sprintf("fairlane job signal %d %s true", a.Job.GetId(), shell.Args(signal))
 }
 
 // resumeStepText is stepText for the steps of resumable jobs.
@@ -98,7 +133,7 @@ func resumeStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known bool
 }
 
 func parentCancelledText(a *fsm.WhyAnswer) string {
-	return fmt.Sprintf(", because its parent, job %d, was cancelled or restarted without its checkpoints", a.Job.GetResume().GetParent())
+	return fmt.Sprintf(", because its parent, job %d, was cancelled or was retried without this child", a.Job.GetResume().GetParent())
 }
 
 // resumeWords describes the log commands of resumable jobs. Names and values of checkpoints are user data.
@@ -117,6 +152,9 @@ func resumeWords(c *logv1.Command, names logNames) (string, bool) {
 			names.claim(s.GetFence()), bytes)
 		if n := len(s.GetWaits()); n > 0 {
 			line += ", polls " + countText(n, "wait", "waits")
+		}
+		if n := len(s.GetRunning().GetSteps()); n > 0 {
+			line += ", reports " + countText(n, "running step", "running steps")
 		}
 		if s.GetForget() != nil {
 			line += ", forgets errors of steps"

@@ -55,7 +55,7 @@ func lineAnswer(line fsm.LinePlace) *v1.LinePlace {
 func stepAnswer(a *fsm.WhyAnswer, i int, step *logv1.Step) *v1.Step {
 	return &v1.Step{
 		Rule: ruleName(step.GetKind()), Index: step.GetIndex(), AtMs: step.GetAtMs(), Worker: step.GetWorker(), Lane: step.GetLane(),
-		Fence: step.GetFence(), Attempt: step.GetAttempt(), UntilMs: step.GetUntilMs(), Text: stepText(a, i, step), By: step.GetBy(),
+		Fence: step.GetFence(), Attempt: step.GetAttempt(), UntilMs: step.GetUntilMs(), Text: stepText(a, i, step) + inStepText(step), By: step.GetBy(),
 	}
 }
 
@@ -65,12 +65,13 @@ func summaryText(a *fsm.WhyAnswer) string {
 	at := instantText(job.GetFinishedMs(), a.ClockMs)
 	switch job.GetState() {
 	case logv1.State_STATE_SCHEDULED:
-		return scheduledText(a) + notesText(a)
+		return scheduledText(a) + failedStepText(a) + notesText(a)
 	case logv1.State_STATE_PENDING:
-		return pendingText(a) + notesText(a)
+		return pendingText(a) + failedStepText(a) + notesText(a)
 	case logv1.State_STATE_RUNNING:
 		return fmt.Sprintf("Job %d is running on worker %s lane %d (attempt %d). It has run for %s, since %s.", job.GetId(), job.GetWorker(), job.GetLane(),
-			job.GetAttempt(), spanText(a.ClockMs-job.GetStartedMs()), instantText(job.GetStartedMs(), a.ClockMs)) + stepWaitText(a)
+			job.GetAttempt(), spanText(a.ClockMs-job.GetStartedMs()), instantText(job.GetStartedMs(), a.ClockMs)) +
+			runningStepsText(a) + stepWaitText(a)
 	case logv1.State_STATE_SUCCEEDED:
 		return fmt.Sprintf("Job %d succeeded at %s on worker %s. Attempt %d ran for %s.", job.GetId(), at, job.GetWorker(),
 			job.GetAttempt(), spanText(job.GetFinishedMs()-job.GetStartedMs()))
@@ -79,9 +80,9 @@ func summaryText(a *fsm.WhyAnswer) string {
 		if job.GetState() == logv1.State_STATE_TIMED_OUT {
 			verb = "timed out"
 		}
-		return fmt.Sprintf("Job %d %s at %s%s.%s", job.GetId(), verb, at, endText(a), nextStepText(a))
+		return fmt.Sprintf("Job %d %s at %s%s.%s", job.GetId(), verb, at, endText(a), failedStepText(a)+nextStepText(a))
 	case logv1.State_STATE_CANCELLED:
-		return fmt.Sprintf("Job %d was cancelled at %s%s.%s", job.GetId(), at, cancelledText(a), nextStepText(a))
+		return fmt.Sprintf("Job %d was cancelled at %s%s.%s", job.GetId(), at, cancelledText(a), failedStepText(a)+nextStepText(a))
 	}
 	return fmt.Sprintf("Job %d is in a state that this version does not recognize (%d).", job.GetId(), job.GetState())
 }

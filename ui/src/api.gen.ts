@@ -152,6 +152,7 @@ export interface Attempt {
   error?: string;
   errorTruncated?: boolean;
   cost?: string;
+  failedStep?: StartedStep;
 }
 
 export interface AuditEntry {
@@ -545,6 +546,11 @@ export interface FinishResponse {
   position?: Position;
 }
 
+export interface ForgottenCheckpoint {
+  type?: string;
+  name?: string;
+}
+
 export interface GetCoordinatorResponse {
   coordinator?: Coordinator;
   index?: string;
@@ -699,6 +705,11 @@ export interface Job {
   attemptCosts?: Record<string, string>;
   replayRecords?: number;
   valuesDropped?: boolean;
+  runningSteps?: StartedStep[];
+  failedStep?: string;
+  keptCheckpoints?: number;
+  currentJob?: string;
+  currentState?: JobState;
 }
 
 export interface JobCheckpoint {
@@ -723,6 +734,8 @@ export interface JobCheckpoint {
   echoed?: boolean;
   retried?: boolean;
   idleMs?: string;
+  cost?: string;
+  valueDropped?: boolean;
 }
 
 export interface JobFilter {
@@ -744,6 +757,9 @@ export interface JobFilter {
   finishedFromMs?: string;
   finishedBeforeMs?: string;
   parent?: string;
+  suspended?: boolean;
+  signal?: string;
+  notRetried?: boolean;
 }
 
 export interface JobLimits {
@@ -1337,6 +1353,8 @@ export interface QueueCounts {
   timedOut?: string;
   cancelled?: string;
   retrying?: string;
+  failedRetried?: string;
+  timedOutRetried?: string;
 }
 
 export interface QueueHistory {
@@ -1370,6 +1388,7 @@ export interface QueueSettings {
   priorityCeiling?: number;
   affinityWaitMs?: string;
   coldStartMs?: string;
+  keepStepValues?: boolean;
 }
 
 export interface QueueUser {
@@ -1423,6 +1442,8 @@ export interface RepairReport {
   inProgress?: boolean;
   refused?: ErrorBody;
   jobs?: Job[];
+  children?: Job[];
+  childCount?: string;
 }
 
 export interface ResumeLimitResponse {
@@ -1446,6 +1467,7 @@ export interface RetryManyResponse {
   position?: Position;
   refused?: ErrorBody;
   repair?: RepairReport;
+  warnings?: string[];
 }
 
 export interface RetryResponse {
@@ -1453,11 +1475,15 @@ export interface RetryResponse {
   position?: Position;
   deduplicated?: boolean;
   repair?: RepairReport;
+  warnings?: string[];
+  forgotten?: ForgottenCheckpoint[];
+  forgottenCount?: number;
 }
 
 export interface RetryWithPayloadResponse {
   id?: string;
   position?: Position;
+  warnings?: string[];
 }
 
 export interface RevokeKeyResponse {
@@ -1628,6 +1654,13 @@ export interface SignalJobResponse {
   id?: string;
   state?: JobState;
   position?: Position;
+  early?: boolean;
+  warning?: string;
+}
+
+export interface StartedStep {
+  name?: string;
+  startedMs?: string;
 }
 
 export interface StatusResponse {

@@ -60,6 +60,10 @@ func JobBytes(j *logv1.Job) int64 {
 	if r := j.Resume; r != nil {
 		n += resumeOverhead + len(r.Name) + len(r.Suspension.GetSignal()) + costOverhead*len(r.Costs)
 		n += len(r.FullQuota.GetName()) + len(r.Suspension.GetQuota().GetName())
+		n += len(r.FailedStep) + len(r.Live.GetRaised().GetName())
+		for _, step := range r.Live.GetRunning() {
+			n += labelOverhead + len(step.Name)
+		}
 		if r.Suspension.GetRecorded() {
 			n += waitBytes(r.Suspension)
 		}

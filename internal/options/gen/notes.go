@@ -87,6 +87,8 @@ var notes = map[string]note{
 		"Loading a model takes seconds, so a worker runs several jobs per load, and each user ahead in the line delays a job by at most half a minute more."},
 	"cold_start": {"5m", "",
 		"Without an autoscaler, a queue with no workers needs an operator, so it alerts without delay."},
+	"keep_step_values": {"true", "",
+		"The value of a step can be a secret, such as a token, and a job that has succeeded no longer needs it."},
 	"hold_after": {"2m", "",
 		"A hold leaves capacity idle while it gathers room, so a large job first gets half a minute to fit without one."},
 	"worker_backoff": {"1m", "",

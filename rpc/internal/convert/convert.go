@@ -77,6 +77,7 @@ func FilterFrom(f *v1.JobFilter) fsm.JobFilter {
 		Schedule: f.GetSchedule(), Worker: f.GetWorker(),
 		IDs: f.GetIds(), IdempotencyKey: f.GetIdempotencyKey(), ErrorContains: f.GetErrorContains(), Retrying: f.GetRetrying(),
 		Batch: fsm.JobID(f.GetBatch()), Parent: fsm.JobID(f.GetParent()), FinishedFrom: f.GetFinishedFromMs(), FinishedBefore: f.GetFinishedBeforeMs(),
+		Suspended: f.GetSuspended(), Signal: f.GetSignal(), NotRetried: f.GetNotRetried(),
 	}
 	for _, state := range f.GetStates() {
 		out.States = append(out.States, logv1.State(state))
@@ -162,7 +163,7 @@ func QueueAnswer(q *logv1.Queue) *v1.Queue {
 func QueueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
 	out := QueueAnswer(status.Queue)
 	out.Users, out.LiveClaims, out.OldestWaitMs = status.Users, status.LiveClaims, status.OldestWaitMs
-	out.Counts.Retrying = status.Retrying
+	out.Counts.Retrying, out.Counts.FailedRetried, out.Counts.TimedOutRetried = status.Retrying, status.Retried[0], status.Retried[1]
 	if h := status.History; h != (fsm.HistoryDepth{}) {
 		out.History = &v1.QueueHistory{JobsSinceMs: h.JobsSinceMs, ValuesSinceMs: h.ValuesSinceMs, FailuresSinceMs: h.FailuresSinceMs}
 	}

@@ -130,6 +130,8 @@ export interface QueueOptions {
   workerBackoffMs?: number;
   /** How long an autoscaler takes to provide a worker; a missing worker raises no alert within that time; 0 means a worker is always expected. */
   coldStartMs?: number;
+  /** Keep the values, errors and output of steps and signals after their job has succeeded. Default: false. */
+  keepStepValues?: boolean;
   /** Maximum number of unfinished jobs in the queue; 0 means no limit. */
   maxJobs?: number;
   /** Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes. */
@@ -208,6 +210,7 @@ export const queueOptions = new Map<string, Option>([
   ["affinityWaitMs", { json: "affinityWaitMs", unit: "duration" }],
   ["workerBackoffMs", { json: "workerBackoffMs", unit: "duration" }],
   ["coldStartMs", { json: "coldStartMs", unit: "duration" }],
+  ["keepStepValues", { json: "keepStepValues", unit: "bool" }],
   ["maxJobs", { json: "maxJobs", unit: "count" }],
   ["maxBytes", { json: "maxBytes", unit: "size" }],
   ["maxRunCeilingMs", { json: "maxRunCeilingMs", unit: "duration" }],

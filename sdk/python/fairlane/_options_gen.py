@@ -226,6 +226,8 @@ class QueueSettings(TypedDict, total=False):
     """First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s."""
     cold_start: Duration
     """How long an autoscaler takes to provide a worker; a missing worker raises no alert within that time; 0 means a worker is always expected."""
+    keep_step_values: bool
+    """Keep the values, errors and output of steps and signals after their job has succeeded. Default: false."""
     max_jobs: int
     """Maximum number of unfinished jobs in the queue; 0 means no limit."""
     max_bytes: int
@@ -324,6 +326,7 @@ QUEUE = {
     "affinity_wait": Option("", "affinityWaitMs", "duration"),
     "worker_backoff": Option("", "workerBackoffMs", "duration"),
     "cold_start": Option("", "coldStartMs", "duration"),
+    "keep_step_values": Option("", "keepStepValues", "bool"),
     "max_jobs": Option("", "maxJobs", "count"),
     "max_bytes": Option("", "maxBytes", "size"),
     "max_run_ceiling": Option("", "maxRunCeilingMs", "duration"),

@@ -1407,7 +1407,7 @@ type Job struct {
 	ChildName string `protobuf:"bytes,47,opt,name=child_name,json=childName,proto3" json:"child_name,omitempty"`
 	// checkpoints is the number of stored steps, cursors, children and signals. See ResumeService.
 	Checkpoints uint32 `protobuf:"varint,48,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
-	// checkpoint_owner is the latest retry in the job's place that started without checkpoints. If it is
+	// checkpoint_owner is the latest retry in the job's place that was fresh or began from a step. If it is
 	// 0, the owner is the job's origin, or the job itself. The owner and a step's name identify the step
 	// across attempts and manual retries. In a claim, a random offset is added for jobs that were enqueued
 	// under format version 10 or later, so that this also holds across clusters.
@@ -1427,6 +1427,18 @@ type Job struct {
 	// values_dropped is true if a nearly full cluster has removed the job's payload, result and output.
 	// See docs/quotas.md#eviction.
 	ValuesDropped bool `protobuf:"varint,56,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
+	// running_steps has up to 8 steps of a running job that have run for at least a second, oldest first.
+	RunningSteps []*StartedStep `protobuf:"bytes,57,rep,name=running_steps,json=runningSteps,proto3" json:"running_steps,omitempty"`
+	// failed_step names the step in which the job's latest unsuccessful attempt failed, timed out, was lost
+	// or was cancelled. It is empty if that happened outside a step, and once the job has succeeded.
+	FailedStep string `protobuf:"bytes,58,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	// kept_checkpoints replaces checkpoints and replay_records once the job has succeeded. See
+	// ListCheckpointsRequest.kept.
+	KeptCheckpoints uint32 `protobuf:"varint,59,opt,name=kept_checkpoints,json=keptCheckpoints,proto3" json:"kept_checkpoints,omitempty"`
+	// current_job is the latest retry of this job, also through retries of retries, and current_state is its
+	// state. Get and List set them, unless the job has no retry or that has been deleted.
+	CurrentJob    uint64   `protobuf:"varint,60,opt,name=current_job,json=currentJob,proto3" json:"current_job,omitempty"`
+	CurrentState  JobState `protobuf:"varint,61,opt,name=current_state,json=currentState,proto3,enum=fairlane.v1.JobState" json:"current_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1864,6 +1876,41 @@ func (x *Job) GetValuesDropped() bool {
 	return false
 }
 
+func (x *Job) GetRunningSteps() []*StartedStep {
+	if x != nil {
+		return x.RunningSteps
+	}
+	return nil
+}
+
+func (x *Job) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
+}
+
+func (x *Job) GetKeptCheckpoints() uint32 {
+	if x != nil {
+		return x.KeptCheckpoints
+	}
+	return 0
+}
+
+func (x *Job) GetCurrentJob() uint64 {
+	if x != nil {
+		return x.CurrentJob
+	}
+	return 0
+}
+
+func (x *Job) GetCurrentState() JobState {
+	if x != nil {
+		return x.CurrentState
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1879,6 +1926,59 @@ type Job_Data struct {
 func (*Job_Json) isJob_Payload() {}
 
 func (*Job_Data) isJob_Payload() {}
+
+// StartedStep is a step that has no saved outcome.
+type StartedStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	StartedMs     int64                  `protobuf:"varint,2,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartedStep) Reset() {
+	*x = StartedStep{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartedStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartedStep) ProtoMessage() {}
+
+func (x *StartedStep) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartedStep.ProtoReflect.Descriptor instead.
+func (*StartedStep) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *StartedStep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StartedStep) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
 
 // Children counts a job's children, as Prerequisites counts a batch's members.
 type Children struct {
@@ -1896,7 +1996,7 @@ type Children struct {
 
 func (x *Children) Reset() {
 	*x = Children{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1908,7 +2008,7 @@ func (x *Children) String() string {
 func (*Children) ProtoMessage() {}
 
 func (x *Children) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1921,7 +2021,7 @@ func (x *Children) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Children.ProtoReflect.Descriptor instead.
 func (*Children) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Children) GetTotal() uint64 {
@@ -1985,7 +2085,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2097,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2110,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Suspension) GetSignal() string {
@@ -2061,7 +2161,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2173,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2186,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Progress) GetFraction() float64 {
@@ -2123,7 +2223,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2235,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2248,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OpenSessionRequest) GetNonce() uint64 {
@@ -2174,7 +2274,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2286,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2299,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -2219,7 +2319,7 @@ type EnqueueRequest struct {
 
 func (x *EnqueueRequest) Reset() {
 	*x = EnqueueRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2331,7 @@ func (x *EnqueueRequest) String() string {
 func (*EnqueueRequest) ProtoMessage() {}
 
 func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2344,7 @@ func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EnqueueRequest) GetJob() *NewJob {
@@ -2274,7 +2374,7 @@ type EnqueueResponse struct {
 
 func (x *EnqueueResponse) Reset() {
 	*x = EnqueueResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2386,7 @@ func (x *EnqueueResponse) String() string {
 func (*EnqueueResponse) ProtoMessage() {}
 
 func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2399,7 @@ func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EnqueueResponse) GetId() uint64 {
@@ -2334,7 +2434,7 @@ type EnqueueManyRequest struct {
 
 func (x *EnqueueManyRequest) Reset() {
 	*x = EnqueueManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2446,7 @@ func (x *EnqueueManyRequest) String() string {
 func (*EnqueueManyRequest) ProtoMessage() {}
 
 func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2459,7 @@ func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EnqueueManyRequest) GetJobs() []*NewJob {
@@ -2394,7 +2494,7 @@ type EnqueueManyResponse struct {
 
 func (x *EnqueueManyResponse) Reset() {
 	*x = EnqueueManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2506,7 @@ func (x *EnqueueManyResponse) String() string {
 func (*EnqueueManyResponse) ProtoMessage() {}
 
 func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2519,7 @@ func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EnqueueManyResponse) GetResults() []*EnqueueOutcome {
@@ -2448,7 +2548,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2560,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2573,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EnqueueOutcome) GetId() uint64 {
@@ -2513,7 +2613,7 @@ type ErrorBody struct {
 
 func (x *ErrorBody) Reset() {
 	*x = ErrorBody{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2525,7 +2625,7 @@ func (x *ErrorBody) String() string {
 func (*ErrorBody) ProtoMessage() {}
 
 func (x *ErrorBody) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +2638,7 @@ func (x *ErrorBody) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorBody.ProtoReflect.Descriptor instead.
 func (*ErrorBody) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ErrorBody) GetCode() string {
@@ -2580,7 +2680,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2692,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2705,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Position) GetIndex() uint64 {
@@ -2626,14 +2726,17 @@ type GetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// allow_dropped also returns a job with values_dropped, instead of failing with UNKNOWN_JOB.
-	AllowDropped  bool `protobuf:"varint,2,opt,name=allow_dropped,json=allowDropped,proto3" json:"allow_dropped,omitempty"`
+	AllowDropped bool `protobuf:"varint,2,opt,name=allow_dropped,json=allowDropped,proto3" json:"allow_dropped,omitempty"`
+	// current returns the job's latest retry instead, if it has one. Nodes before format version 10 ignore
+	// it, so continue with retried_as if the response has that.
+	Current       bool `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2748,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2761,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetRequest) GetId() uint64 {
@@ -2671,6 +2774,13 @@ func (x *GetRequest) GetId() uint64 {
 func (x *GetRequest) GetAllowDropped() bool {
 	if x != nil {
 		return x.AllowDropped
+	}
+	return false
+}
+
+func (x *GetRequest) GetCurrent() bool {
+	if x != nil {
+		return x.Current
 	}
 	return false
 }
@@ -2691,7 +2801,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +2813,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +2826,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetResponse) GetJob() *Job {
@@ -2765,7 +2875,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2887,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2900,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Adjustment) GetOption() string {
@@ -2839,7 +2949,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2961,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2974,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -2891,7 +3001,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +3013,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3026,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -2969,14 +3079,21 @@ type JobFilter struct {
 	FinishedBeforeMs int64 `protobuf:"varint,17,opt,name=finished_before_ms,json=finishedBeforeMs,proto3" json:"finished_before_ms,omitempty"`
 	// parent matches the children of this job. Nodes before format version 9 ignore it, so check
 	// StatusResponse.cluster_rules first.
-	Parent        uint64 `protobuf:"varint,18,opt,name=parent,proto3" json:"parent,omitempty"`
+	Parent uint64 `protobuf:"varint,18,opt,name=parent,proto3" json:"parent,omitempty"`
+	// suspended matches jobs that wait for children, a signal or a sleep. Nodes before format version 10
+	// reject or ignore it and the next two fields, so check StatusResponse.cluster_rules first.
+	Suspended bool `protobuf:"varint,19,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	// signal matches suspended jobs that wait for the signal with this name.
+	Signal string `protobuf:"bytes,20,opt,name=signal,proto3" json:"signal,omitempty"`
+	// not_retried matches jobs that have no manual retry. With states, it selects the open failures.
+	NotRetried    bool `protobuf:"varint,21,opt,name=not_retried,json=notRetried,proto3" json:"not_retried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2988,7 +3105,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3001,7 +3118,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -3130,6 +3247,27 @@ func (x *JobFilter) GetParent() uint64 {
 	return 0
 }
 
+func (x *JobFilter) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
+	}
+	return false
+}
+
+func (x *JobFilter) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *JobFilter) GetNotRetried() bool {
+	if x != nil {
+		return x.NotRetried
+	}
+	return false
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -3150,7 +3288,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3300,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3313,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -3238,7 +3376,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3388,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3401,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -3304,7 +3442,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3316,7 +3454,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3329,7 +3467,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -3359,7 +3497,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3509,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3522,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -3416,18 +3554,23 @@ type RetryRequest struct {
 	// cancelled. It needs format version 9. Older nodes ignore this field and the next, so check
 	// StatusResponse.cluster_rules first.
 	Repair bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
-	// dry_run reports what a repair would retry, and changes nothing. It needs repair.
+	// dry_run reports what the request would do, and changes nothing. Without repair, it needs format
+	// version 10.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// fresh starts the retry without the job's checkpoints, and cancels its unfinished children. It
 	// cannot be combined with repair.
-	Fresh         bool `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`
+	Fresh bool `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`
+	// from_step names a step or a signal. The retry forgets it, what ran inside it and what was saved after
+	// it, and its steps get new keys. It cannot be combined with repair or fresh. Nodes before format
+	// version 10 ignore it, so check StatusResponse.cluster_rules first.
+	FromStep      string `protobuf:"bytes,6,opt,name=from_step,json=fromStep,proto3" json:"from_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3439,7 +3582,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3452,7 +3595,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -3490,6 +3633,13 @@ func (x *RetryRequest) GetFresh() bool {
 	return false
 }
 
+func (x *RetryRequest) GetFromStep() string {
+	if x != nil {
+		return x.FromStep
+	}
+	return ""
+}
+
 type RetryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the ID of the new job, or of the current one if deduplicated is true. It is 0 in a dry run.
@@ -3498,15 +3648,22 @@ type RetryResponse struct {
 	// deduplicated is true if the job needed no retry: it, or the retry in its place, is unfinished or
 	// has succeeded.
 	Deduplicated bool `protobuf:"varint,3,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
-	// repair is set for a repair.
-	Repair        *RepairReport `protobuf:"bytes,4,opt,name=repair,proto3" json:"repair,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// repair is set for a repair, and in a dry run.
+	Repair *RepairReport `protobuf:"bytes,4,opt,name=repair,proto3" json:"repair,omitempty"`
+	// warnings are sentences for the caller of a plain retry: the job was retried before, or runs without
+	// a prerequisite that did not succeed. The response to a resend can lack them.
+	Warnings []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// forgotten is set in a dry run with from_step. It has the first 100 steps, cursors, children and signals
+	// that the retry would forget, in the order in which they were saved. forgotten_count counts all of them.
+	Forgotten      []*ForgottenCheckpoint `protobuf:"bytes,6,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
+	ForgottenCount uint32                 `protobuf:"varint,7,opt,name=forgotten_count,json=forgottenCount,proto3" json:"forgotten_count,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3675,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3688,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -3562,6 +3719,80 @@ func (x *RetryResponse) GetRepair() *RepairReport {
 	return nil
 }
 
+func (x *RetryResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RetryResponse) GetForgotten() []*ForgottenCheckpoint {
+	if x != nil {
+		return x.Forgotten
+	}
+	return nil
+}
+
+func (x *RetryResponse) GetForgottenCount() uint32 {
+	if x != nil {
+		return x.ForgottenCount
+	}
+	return 0
+}
+
+type ForgottenCheckpoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// type is step, cursor, child or signal.
+	Type          string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgottenCheckpoint) Reset() {
+	*x = ForgottenCheckpoint{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgottenCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgottenCheckpoint) ProtoMessage() {}
+
+func (x *ForgottenCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgottenCheckpoint.ProtoReflect.Descriptor instead.
+func (*ForgottenCheckpoint) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ForgottenCheckpoint) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *ForgottenCheckpoint) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // RepairReport says what a repair has done, or what it would do.
 type RepairReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3574,14 +3805,18 @@ type RepairReport struct {
 	// The other jobs are still retried. A dry run does not check quotas.
 	Refused *ErrorBody `protobuf:"bytes,3,opt,name=refused,proto3" json:"refused,omitempty"`
 	// jobs is set in a dry run: up to 100 of the jobs that would be retried, without payloads and results.
-	Jobs          []*Job `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs []*Job `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// children is set in a dry run: up to 100 other unsuccessful jobs, at any depth, that are retried when
+	// their parent enqueues them again. child_count counts all of them, and they are not part of retried.
+	Children      []*Job `protobuf:"bytes,5,rep,name=children,proto3" json:"children,omitempty"`
+	ChildCount    uint64 `protobuf:"varint,6,opt,name=child_count,json=childCount,proto3" json:"child_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RepairReport) Reset() {
 	*x = RepairReport{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3828,7 @@ func (x *RepairReport) String() string {
 func (*RepairReport) ProtoMessage() {}
 
 func (x *RepairReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3841,7 @@ func (x *RepairReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReport.ProtoReflect.Descriptor instead.
 func (*RepairReport) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RepairReport) GetRetried() uint64 {
@@ -3637,6 +3872,20 @@ func (x *RepairReport) GetJobs() []*Job {
 	return nil
 }
 
+func (x *RepairReport) GetChildren() []*Job {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *RepairReport) GetChildCount() uint64 {
+	if x != nil {
+		return x.ChildCount
+	}
+	return 0
+}
+
 type CancelManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// filter must have at least one field set.
@@ -3656,7 +3905,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3917,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3930,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -3736,7 +3985,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3997,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +4010,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -3817,7 +4066,7 @@ type RetryManyRequest struct {
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3829,7 +4078,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3842,7 +4091,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -3904,14 +4153,16 @@ type RetryManyResponse struct {
 	// refused is the first error for a job in this batch, for example STATE_FULL.
 	Refused *ErrorBody `protobuf:"bytes,6,opt,name=refused,proto3" json:"refused,omitempty"`
 	// repair is set for a repair. changed and refused are then the same as its retried and refused.
-	Repair        *RepairReport `protobuf:"bytes,7,opt,name=repair,proto3" json:"repair,omitempty"`
+	Repair *RepairReport `protobuf:"bytes,7,opt,name=repair,proto3" json:"repair,omitempty"`
+	// warnings is as in RetryResponse, for at most 10 jobs of this request.
+	Warnings      []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +4174,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4187,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -3988,6 +4239,13 @@ func (x *RetryManyResponse) GetRepair() *RepairReport {
 	return nil
 }
 
+func (x *RetryManyResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type WhyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3997,7 +4255,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4267,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4280,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -4078,7 +4336,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4348,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4361,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -4231,7 +4489,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4243,7 +4501,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4256,7 +4514,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -4316,7 +4574,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4586,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4599,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -4418,7 +4676,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4430,7 +4688,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4443,7 +4701,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -4498,7 +4756,7 @@ type Constraint struct {
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4768,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4781,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -4699,7 +4957,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4969,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4982,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -4849,7 +5107,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +5119,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +5132,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Step) GetRule() string {
@@ -4959,7 +5217,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4971,7 +5229,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4984,7 +5242,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -5014,7 +5272,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5284,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5297,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -5079,7 +5337,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5091,7 +5349,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5104,7 +5362,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -5163,7 +5421,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5175,7 +5433,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5188,7 +5446,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -5271,7 +5529,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +5541,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +5554,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -5343,7 +5601,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[49]
+	mi := &file_fairlane_v1_job_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5355,7 +5613,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[49]
+	mi := &file_fairlane_v1_job_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5626,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -5425,7 +5683,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[50]
+	mi := &file_fairlane_v1_job_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5437,7 +5695,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[50]
+	mi := &file_fairlane_v1_job_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5450,7 +5708,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -5513,7 +5771,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[51]
+	mi := &file_fairlane_v1_job_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5783,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[51]
+	mi := &file_fairlane_v1_job_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5796,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -5672,7 +5930,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xe3\x0f\n" +
+	"\x14_exclusion_window_ms\"\xcb\x11\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -5740,7 +5998,14 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"total_cost\x185 \x01(\x03H\x01R\ttotalCost\x88\x01\x01\x12G\n" +
 	"\rattempt_costs\x186 \x03(\v2\".fairlane.v1.Job.AttemptCostsEntryR\fattemptCosts\x12%\n" +
 	"\x0ereplay_records\x187 \x01(\rR\rreplayRecords\x12%\n" +
-	"\x0evalues_dropped\x188 \x01(\bR\rvaluesDropped\x1a9\n" +
+	"\x0evalues_dropped\x188 \x01(\bR\rvaluesDropped\x12=\n" +
+	"\rrunning_steps\x189 \x03(\v2\x18.fairlane.v1.StartedStepR\frunningSteps\x12\x1f\n" +
+	"\vfailed_step\x18: \x01(\tR\n" +
+	"failedStep\x12)\n" +
+	"\x10kept_checkpoints\x18; \x01(\rR\x0fkeptCheckpoints\x12\x1f\n" +
+	"\vcurrent_job\x18< \x01(\x04R\n" +
+	"currentJob\x12:\n" +
+	"\rcurrent_state\x18= \x01(\x0e2\x15.fairlane.v1.JobStateR\fcurrentState\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
@@ -5748,7 +6013,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\t\n" +
 	"\apayloadB\r\n" +
-	"\v_total_cost\"\xb1\x01\n" +
+	"\v_total_cost\"@\n" +
+	"\vStartedStep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x02 \x01(\x03R\tstartedMs\"\xb1\x01\n" +
 	"\bChildren\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1e\n" +
 	"\n" +
@@ -5802,11 +6071,12 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05place\x18\x02 \x01(\rR\x05place\"A\n" +
+	"\x05place\x18\x02 \x01(\rR\x05place\"[\n" +
 	"\n" +
 	"GetRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12#\n" +
-	"\rallow_dropped\x18\x02 \x01(\bR\fallowDropped\"\xc5\x01\n" +
+	"\rallow_dropped\x18\x02 \x01(\bR\fallowDropped\x12\x18\n" +
+	"\acurrent\x18\x03 \x01(\bR\acurrent\"\xc5\x01\n" +
 	"\vGetResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12A\n" +
@@ -5824,7 +6094,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
 	"\fWaitResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x9c\x05\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xf3\x05\n" +
 	"\tJobFilter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
@@ -5844,7 +6114,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05batch\x18\x0f \x01(\x04R\x05batch\x12(\n" +
 	"\x10finished_from_ms\x18\x10 \x01(\x03R\x0efinishedFromMs\x12,\n" +
 	"\x12finished_before_ms\x18\x11 \x01(\x03R\x10finishedBeforeMs\x12\x16\n" +
-	"\x06parent\x18\x12 \x01(\x04R\x06parent\x1a9\n" +
+	"\x06parent\x18\x12 \x01(\x04R\x06parent\x12\x1c\n" +
+	"\tsuspended\x18\x13 \x01(\bR\tsuspended\x12\x16\n" +
+	"\x06signal\x18\x14 \x01(\tR\x06signal\x12\x1f\n" +
+	"\vnot_retried\x18\x15 \x01(\bR\n" +
+	"notRetried\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd2\x01\n" +
@@ -5867,24 +6141,34 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x0eCancelResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x92\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xaf\x01\n" +
 	"\fRetryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\x12\x16\n" +
 	"\x06repair\x18\x03 \x01(\bR\x06repair\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\xa9\x01\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1b\n" +
+	"\tfrom_step\x18\x06 \x01(\tR\bfromStep\"\xae\x02\n" +
 	"\rRetryResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\"\n" +
 	"\fdeduplicated\x18\x03 \x01(\bR\fdeduplicated\x121\n" +
-	"\x06repair\x18\x04 \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\"\xa1\x01\n" +
+	"\x06repair\x18\x04 \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12>\n" +
+	"\tforgotten\x18\x06 \x03(\v2 .fairlane.v1.ForgottenCheckpointR\tforgotten\x12'\n" +
+	"\x0fforgotten_count\x18\a \x01(\rR\x0eforgottenCount\"=\n" +
+	"\x13ForgottenCheckpoint\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xf0\x01\n" +
 	"\fRepairReport\x12\x18\n" +
 	"\aretried\x18\x01 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vin_progress\x18\x02 \x01(\bR\n" +
 	"inProgress\x120\n" +
 	"\arefused\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\x12$\n" +
-	"\x04jobs\x18\x04 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\"\xae\x01\n" +
+	"\x04jobs\x18\x04 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12,\n" +
+	"\bchildren\x18\x05 \x03(\v2\x10.fairlane.v1.JobR\bchildren\x12\x1f\n" +
+	"\vchild_count\x18\x06 \x01(\x04R\n" +
+	"childCount\"\xae\x01\n" +
 	"\x11CancelManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -5906,7 +6190,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\x12\x16\n" +
 	"\x06repair\x18\x06 \x01(\bR\x06repair\x12\x14\n" +
-	"\x05fresh\x18\a \x01(\bR\x05fresh\"\x9b\x02\n" +
+	"\x05fresh\x18\a \x01(\bR\x05fresh\"\xb7\x02\n" +
 	"\x11RetryManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
@@ -5914,7 +6198,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x121\n" +
 	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x120\n" +
 	"\arefused\x18\x06 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\x121\n" +
-	"\x06repair\x18\a \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\"\x1c\n" +
+	"\x06repair\x18\a \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\x12\x1a\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\"\x1c\n" +
 	"\n" +
 	"WhyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\xaf\x04\n" +
@@ -6160,7 +6445,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -6175,157 +6460,163 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(*Prerequisites)(nil),        // 10: fairlane.v1.Prerequisites
 	(*JobLimits)(nil),            // 11: fairlane.v1.JobLimits
 	(*Job)(nil),                  // 12: fairlane.v1.Job
-	(*Children)(nil),             // 13: fairlane.v1.Children
-	(*Suspension)(nil),           // 14: fairlane.v1.Suspension
-	(*Progress)(nil),             // 15: fairlane.v1.Progress
-	(*OpenSessionRequest)(nil),   // 16: fairlane.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),  // 17: fairlane.v1.OpenSessionResponse
-	(*EnqueueRequest)(nil),       // 18: fairlane.v1.EnqueueRequest
-	(*EnqueueResponse)(nil),      // 19: fairlane.v1.EnqueueResponse
-	(*EnqueueManyRequest)(nil),   // 20: fairlane.v1.EnqueueManyRequest
-	(*EnqueueManyResponse)(nil),  // 21: fairlane.v1.EnqueueManyResponse
-	(*EnqueueOutcome)(nil),       // 22: fairlane.v1.EnqueueOutcome
-	(*ErrorBody)(nil),            // 23: fairlane.v1.ErrorBody
-	(*Position)(nil),             // 24: fairlane.v1.Position
-	(*GetRequest)(nil),           // 25: fairlane.v1.GetRequest
-	(*GetResponse)(nil),          // 26: fairlane.v1.GetResponse
-	(*Adjustment)(nil),           // 27: fairlane.v1.Adjustment
-	(*WaitRequest)(nil),          // 28: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 29: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 30: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 31: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 32: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 33: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 34: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 35: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 36: fairlane.v1.RetryResponse
-	(*RepairReport)(nil),         // 37: fairlane.v1.RepairReport
-	(*CancelManyRequest)(nil),    // 38: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 39: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 40: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 41: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 42: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 43: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 44: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 45: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 46: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 47: fairlane.v1.Constraint
-	(*Change)(nil),               // 48: fairlane.v1.Change
-	(*Step)(nil),                 // 49: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 50: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 51: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 52: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 53: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 54: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 55: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 56: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 57: fairlane.v1.FailureHour
-	nil,                          // 58: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 59: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 60: fairlane.v1.Job.LabelsEntry
-	nil,                          // 61: fairlane.v1.Job.AttemptCostsEntry
-	nil,                          // 62: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 63: fairlane.v1.JobFilter.LabelsEntry
+	(*StartedStep)(nil),          // 13: fairlane.v1.StartedStep
+	(*Children)(nil),             // 14: fairlane.v1.Children
+	(*Suspension)(nil),           // 15: fairlane.v1.Suspension
+	(*Progress)(nil),             // 16: fairlane.v1.Progress
+	(*OpenSessionRequest)(nil),   // 17: fairlane.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),  // 18: fairlane.v1.OpenSessionResponse
+	(*EnqueueRequest)(nil),       // 19: fairlane.v1.EnqueueRequest
+	(*EnqueueResponse)(nil),      // 20: fairlane.v1.EnqueueResponse
+	(*EnqueueManyRequest)(nil),   // 21: fairlane.v1.EnqueueManyRequest
+	(*EnqueueManyResponse)(nil),  // 22: fairlane.v1.EnqueueManyResponse
+	(*EnqueueOutcome)(nil),       // 23: fairlane.v1.EnqueueOutcome
+	(*ErrorBody)(nil),            // 24: fairlane.v1.ErrorBody
+	(*Position)(nil),             // 25: fairlane.v1.Position
+	(*GetRequest)(nil),           // 26: fairlane.v1.GetRequest
+	(*GetResponse)(nil),          // 27: fairlane.v1.GetResponse
+	(*Adjustment)(nil),           // 28: fairlane.v1.Adjustment
+	(*WaitRequest)(nil),          // 29: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 30: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 31: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 32: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 33: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 34: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 35: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 36: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 37: fairlane.v1.RetryResponse
+	(*ForgottenCheckpoint)(nil),  // 38: fairlane.v1.ForgottenCheckpoint
+	(*RepairReport)(nil),         // 39: fairlane.v1.RepairReport
+	(*CancelManyRequest)(nil),    // 40: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 41: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 42: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 43: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 44: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 45: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 46: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 47: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 48: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 49: fairlane.v1.Constraint
+	(*Change)(nil),               // 50: fairlane.v1.Change
+	(*Step)(nil),                 // 51: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 52: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 53: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 54: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 55: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 56: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 57: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 58: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 59: fairlane.v1.FailureHour
+	nil,                          // 60: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 61: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 62: fairlane.v1.Job.LabelsEntry
+	nil,                          // 63: fairlane.v1.Job.AttemptCostsEntry
+	nil,                          // 64: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 65: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
 	11, // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	58, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	60, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
 	9,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
 	8,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
-	59, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	61, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
 	2,  // 5: fairlane.v1.JobOptions.unique_until:type_name -> fairlane.v1.UniqueUntil
 	3,  // 6: fairlane.v1.JobOptions.when:type_name -> fairlane.v1.When
 	1,  // 7: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
 	0,  // 8: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	60, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	15, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	62, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	16, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
 	11, // 11: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
 	9,  // 12: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
 	8,  // 13: fairlane.v1.Job.trace:type_name -> fairlane.v1.TraceContext
 	10, // 14: fairlane.v1.Job.prerequisites:type_name -> fairlane.v1.Prerequisites
-	13, // 15: fairlane.v1.Job.children:type_name -> fairlane.v1.Children
-	14, // 16: fairlane.v1.Job.suspension:type_name -> fairlane.v1.Suspension
-	61, // 17: fairlane.v1.Job.attempt_costs:type_name -> fairlane.v1.Job.AttemptCostsEntry
-	7,  // 18: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	6,  // 19: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	24, // 20: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	7,  // 21: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	6,  // 22: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	22, // 23: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	24, // 24: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	23, // 25: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	62, // 26: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	12, // 27: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	11, // 28: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
-	27, // 29: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
-	12, // 30: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 31: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	63, // 32: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	30, // 33: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	12, // 34: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	6,  // 35: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 36: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	24, // 37: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	6,  // 38: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	24, // 39: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	37, // 40: fairlane.v1.RetryResponse.repair:type_name -> fairlane.v1.RepairReport
-	23, // 41: fairlane.v1.RepairReport.refused:type_name -> fairlane.v1.ErrorBody
-	12, // 42: fairlane.v1.RepairReport.jobs:type_name -> fairlane.v1.Job
-	30, // 43: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	24, // 44: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	30, // 45: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	24, // 46: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	23, // 47: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	37, // 48: fairlane.v1.RetryManyResponse.repair:type_name -> fairlane.v1.RepairReport
-	0,  // 49: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	45, // 50: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	47, // 51: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	48, // 52: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	44, // 53: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	49, // 54: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	46, // 55: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	4,  // 56: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	44, // 57: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	5,  // 58: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	12, // 59: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	15, // 60: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 61: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	14, // 62: fairlane.v1.StreamOutputResponse.waiting:type_name -> fairlane.v1.Suspension
-	56, // 63: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	57, // 64: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	16, // 65: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	18, // 66: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	20, // 67: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	25, // 68: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	28, // 69: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	31, // 70: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	33, // 71: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	35, // 72: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	38, // 73: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	40, // 74: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	42, // 75: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	54, // 76: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	50, // 77: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	52, // 78: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	17, // 79: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	19, // 80: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	21, // 81: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	26, // 82: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	29, // 83: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	32, // 84: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	34, // 85: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	36, // 86: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	39, // 87: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	41, // 88: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	43, // 89: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	55, // 90: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	51, // 91: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	53, // 92: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	79, // [79:93] is the sub-list for method output_type
-	65, // [65:79] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	14, // 15: fairlane.v1.Job.children:type_name -> fairlane.v1.Children
+	15, // 16: fairlane.v1.Job.suspension:type_name -> fairlane.v1.Suspension
+	63, // 17: fairlane.v1.Job.attempt_costs:type_name -> fairlane.v1.Job.AttemptCostsEntry
+	13, // 18: fairlane.v1.Job.running_steps:type_name -> fairlane.v1.StartedStep
+	0,  // 19: fairlane.v1.Job.current_state:type_name -> fairlane.v1.JobState
+	7,  // 20: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	6,  // 21: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	25, // 22: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	7,  // 23: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	6,  // 24: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	23, // 25: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	25, // 26: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	24, // 27: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	64, // 28: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	12, // 29: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	11, // 30: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
+	28, // 31: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
+	12, // 32: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 33: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	65, // 34: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	31, // 35: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	12, // 36: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	6,  // 37: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 38: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	25, // 39: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	6,  // 40: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	25, // 41: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	39, // 42: fairlane.v1.RetryResponse.repair:type_name -> fairlane.v1.RepairReport
+	38, // 43: fairlane.v1.RetryResponse.forgotten:type_name -> fairlane.v1.ForgottenCheckpoint
+	24, // 44: fairlane.v1.RepairReport.refused:type_name -> fairlane.v1.ErrorBody
+	12, // 45: fairlane.v1.RepairReport.jobs:type_name -> fairlane.v1.Job
+	12, // 46: fairlane.v1.RepairReport.children:type_name -> fairlane.v1.Job
+	31, // 47: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	25, // 48: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	31, // 49: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	25, // 50: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	24, // 51: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	39, // 52: fairlane.v1.RetryManyResponse.repair:type_name -> fairlane.v1.RepairReport
+	0,  // 53: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	47, // 54: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	49, // 55: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	50, // 56: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	46, // 57: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	51, // 58: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	48, // 59: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	4,  // 60: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	46, // 61: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	5,  // 62: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	12, // 63: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	16, // 64: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 65: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	15, // 66: fairlane.v1.StreamOutputResponse.waiting:type_name -> fairlane.v1.Suspension
+	58, // 67: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	59, // 68: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	17, // 69: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	19, // 70: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	21, // 71: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	26, // 72: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	29, // 73: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	32, // 74: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	34, // 75: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	36, // 76: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	40, // 77: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	42, // 78: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	44, // 79: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	56, // 80: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	52, // 81: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	54, // 82: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	18, // 83: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	20, // 84: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	22, // 85: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	27, // 86: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	30, // 87: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	33, // 88: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	35, // 89: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	37, // 90: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	41, // 91: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	43, // 92: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	45, // 93: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	57, // 94: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	53, // 95: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	55, // 96: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	83, // [83:97] is the sub-list for method output_type
+	69, // [69:83] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -6349,7 +6640,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   58,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -563,8 +563,10 @@ func (*RetryWithPayloadRequest_Data) isRetryWithPayloadRequest_Payload() {}
 type RetryWithPayloadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the ID of the new job.
-	Id            uint64    `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Id       uint64    `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// warnings is as in RetryResponse.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +611,13 @@ func (x *RetryWithPayloadResponse) GetId() uint64 {
 func (x *RetryWithPayloadResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *RetryWithPayloadResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -990,7 +999,9 @@ type Attempt struct {
 	Error          string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	ErrorTruncated bool   `protobuf:"varint,7,opt,name=error_truncated,json=errorTruncated,proto3" json:"error_truncated,omitempty"`
 	// cost is what the attempt reported, if anything.
-	Cost          *int64 `protobuf:"varint,8,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	Cost *int64 `protobuf:"varint,8,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	// failed_step is the step in which the attempt failed, timed out, was lost or was cancelled, if any.
+	FailedStep    *StartedStep `protobuf:"bytes,9,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1081,6 +1092,13 @@ func (x *Attempt) GetCost() int64 {
 	return 0
 }
 
+func (x *Attempt) GetFailedStep() *StartedStep {
+	if x != nil {
+		return x.FailedStep
+	}
+	return nil
+}
+
 var File_fairlane_v1_job_control_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_job_control_proto_rawDesc = "" +
@@ -1126,10 +1144,11 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\x12\x14\n" +
 	"\x04json\x18\x03 \x01(\tH\x00R\x04json\x12\x14\n" +
 	"\x04data\x18\x04 \x01(\fH\x00R\x04dataB\t\n" +
-	"\apayload\"]\n" +
+	"\apayload\"y\n" +
 	"\x18RetryWithPayloadResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"O\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"O\n" +
 	"\x10DeleteJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"F\n" +
@@ -1154,7 +1173,7 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\x14ListAttemptsResponse\x120\n" +
 	"\battempts\x18\x01 \x03(\v2\x14.fairlane.v1.AttemptR\battempts\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x05R\aomitted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xee\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xa9\x02\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x05R\x06number\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x1d\n" +
@@ -1164,7 +1183,9 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\aoutcome\x18\x05 \x01(\tR\aoutcome\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12'\n" +
 	"\x0ferror_truncated\x18\a \x01(\bR\x0eerrorTruncated\x12\x17\n" +
-	"\x04cost\x18\b \x01(\x03H\x00R\x04cost\x88\x01\x01B\a\n" +
+	"\x04cost\x18\b \x01(\x03H\x00R\x04cost\x88\x01\x01\x129\n" +
+	"\vfailed_step\x18\t \x01(\v2\x18.fairlane.v1.StartedStepR\n" +
+	"failedStepB\a\n" +
 	"\x05_cost2\x84\x04\n" +
 	"\x11JobControlService\x12J\n" +
 	"\tUpdateJob\x12\x1d.fairlane.v1.UpdateJobRequest\x1a\x1e.fairlane.v1.UpdateJobResponse\x12M\n" +
@@ -1209,6 +1230,7 @@ var file_fairlane_v1_job_control_proto_goTypes = []any{
 	(*Position)(nil),                 // 16: fairlane.v1.Position
 	(*JobFilter)(nil),                // 17: fairlane.v1.JobFilter
 	(*ErrorBody)(nil),                // 18: fairlane.v1.ErrorBody
+	(*StartedStep)(nil),              // 19: fairlane.v1.StartedStep
 }
 var file_fairlane_v1_job_control_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.UpdateJobRequest.update:type_name -> fairlane.v1.JobUpdate
@@ -1227,23 +1249,24 @@ var file_fairlane_v1_job_control_proto_depIdxs = []int32{
 	16, // 13: fairlane.v1.DeleteManyResponse.position:type_name -> fairlane.v1.Position
 	18, // 14: fairlane.v1.DeleteManyResponse.refused:type_name -> fairlane.v1.ErrorBody
 	13, // 15: fairlane.v1.ListAttemptsResponse.attempts:type_name -> fairlane.v1.Attempt
-	1,  // 16: fairlane.v1.JobControlService.UpdateJob:input_type -> fairlane.v1.UpdateJobRequest
-	3,  // 17: fairlane.v1.JobControlService.UpdateMany:input_type -> fairlane.v1.UpdateManyRequest
-	5,  // 18: fairlane.v1.JobControlService.RetryWithPayload:input_type -> fairlane.v1.RetryWithPayloadRequest
-	7,  // 19: fairlane.v1.JobControlService.DeleteJob:input_type -> fairlane.v1.DeleteJobRequest
-	9,  // 20: fairlane.v1.JobControlService.DeleteMany:input_type -> fairlane.v1.DeleteManyRequest
-	11, // 21: fairlane.v1.JobControlService.ListAttempts:input_type -> fairlane.v1.ListAttemptsRequest
-	2,  // 22: fairlane.v1.JobControlService.UpdateJob:output_type -> fairlane.v1.UpdateJobResponse
-	4,  // 23: fairlane.v1.JobControlService.UpdateMany:output_type -> fairlane.v1.UpdateManyResponse
-	6,  // 24: fairlane.v1.JobControlService.RetryWithPayload:output_type -> fairlane.v1.RetryWithPayloadResponse
-	8,  // 25: fairlane.v1.JobControlService.DeleteJob:output_type -> fairlane.v1.DeleteJobResponse
-	10, // 26: fairlane.v1.JobControlService.DeleteMany:output_type -> fairlane.v1.DeleteManyResponse
-	12, // 27: fairlane.v1.JobControlService.ListAttempts:output_type -> fairlane.v1.ListAttemptsResponse
-	22, // [22:28] is the sub-list for method output_type
-	16, // [16:22] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	19, // 16: fairlane.v1.Attempt.failed_step:type_name -> fairlane.v1.StartedStep
+	1,  // 17: fairlane.v1.JobControlService.UpdateJob:input_type -> fairlane.v1.UpdateJobRequest
+	3,  // 18: fairlane.v1.JobControlService.UpdateMany:input_type -> fairlane.v1.UpdateManyRequest
+	5,  // 19: fairlane.v1.JobControlService.RetryWithPayload:input_type -> fairlane.v1.RetryWithPayloadRequest
+	7,  // 20: fairlane.v1.JobControlService.DeleteJob:input_type -> fairlane.v1.DeleteJobRequest
+	9,  // 21: fairlane.v1.JobControlService.DeleteMany:input_type -> fairlane.v1.DeleteManyRequest
+	11, // 22: fairlane.v1.JobControlService.ListAttempts:input_type -> fairlane.v1.ListAttemptsRequest
+	2,  // 23: fairlane.v1.JobControlService.UpdateJob:output_type -> fairlane.v1.UpdateJobResponse
+	4,  // 24: fairlane.v1.JobControlService.UpdateMany:output_type -> fairlane.v1.UpdateManyResponse
+	6,  // 25: fairlane.v1.JobControlService.RetryWithPayload:output_type -> fairlane.v1.RetryWithPayloadResponse
+	8,  // 26: fairlane.v1.JobControlService.DeleteJob:output_type -> fairlane.v1.DeleteJobResponse
+	10, // 27: fairlane.v1.JobControlService.DeleteMany:output_type -> fairlane.v1.DeleteManyResponse
+	12, // 28: fairlane.v1.JobControlService.ListAttempts:output_type -> fairlane.v1.ListAttemptsResponse
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_control_proto_init() }

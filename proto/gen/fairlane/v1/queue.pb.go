@@ -112,9 +112,12 @@ type QueueSettings struct {
 	// cold_start_ms is how long an autoscaler takes to provide a worker for the queue. A missing
 	// worker raises no alert within that time, or while the queue's demand is 0. 0 means that the
 	// queue is expected to always have a worker.
-	ColdStartMs   *int64 `protobuf:"varint,17,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ColdStartMs *int64 `protobuf:"varint,17,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
+	// keep_step_values keeps the values, errors and output of a job's steps and signals after it has
+	// succeeded. Without it, only their names, times, costs and senders stay.
+	KeepStepValues *bool `protobuf:"varint,20,opt,name=keep_step_values,json=keepStepValues,proto3,oneof" json:"keep_step_values,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -264,6 +267,13 @@ func (x *QueueSettings) GetColdStartMs() int64 {
 		return *x.ColdStartMs
 	}
 	return 0
+}
+
+func (x *QueueSettings) GetKeepStepValues() bool {
+	if x != nil && x.KeepStepValues != nil {
+		return *x.KeepStepValues
+	}
+	return false
 }
 
 type Queue struct {
@@ -507,9 +517,12 @@ type QueueCounts struct {
 	TimedOut  int64 `protobuf:"varint,6,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	Cancelled int64 `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
 	// retrying counts the scheduled jobs that have a failed attempt. They are included in scheduled.
-	Retrying      int64 `protobuf:"varint,8,opt,name=retrying,proto3" json:"retrying,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retrying int64 `protobuf:"varint,8,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// failed_retried and timed_out_retried count the jobs among failed and timed_out that have a manual retry.
+	FailedRetried   int64 `protobuf:"varint,9,opt,name=failed_retried,json=failedRetried,proto3" json:"failed_retried,omitempty"`
+	TimedOutRetried int64 `protobuf:"varint,10,opt,name=timed_out_retried,json=timedOutRetried,proto3" json:"timed_out_retried,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QueueCounts) Reset() {
@@ -594,6 +607,20 @@ func (x *QueueCounts) GetCancelled() int64 {
 func (x *QueueCounts) GetRetrying() int64 {
 	if x != nil {
 		return x.Retrying
+	}
+	return 0
+}
+
+func (x *QueueCounts) GetFailedRetried() int64 {
+	if x != nil {
+		return x.FailedRetried
+	}
+	return 0
+}
+
+func (x *QueueCounts) GetTimedOutRetried() int64 {
+	if x != nil {
+		return x.TimedOutRetried
 	}
 	return 0
 }
@@ -2037,7 +2064,7 @@ var File_fairlane_v1_queue_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa9\b\n" +
+	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xed\b\n" +
 	"\rQueueSettings\x12/\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\x04mode\x88\x01\x01\x12.\n" +
 	"\x06limits\x18\x02 \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x12$\n" +
@@ -2058,7 +2085,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x14max_attempts_ceiling\x18\x0e \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
 	"\x10priority_ceiling\x18\x0f \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
 	"\x10affinity_wait_ms\x18\x10 \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01\x12'\n" +
-	"\rcold_start_ms\x18\x11 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01B\a\n" +
+	"\rcold_start_ms\x18\x11 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01\x12-\n" +
+	"\x10keep_step_values\x18\x14 \x01(\bH\x0fR\x0ekeepStepValues\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -2074,7 +2102,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
 	"\x11_affinity_wait_msB\x10\n" +
-	"\x0e_cold_start_ms\"\x8c\x04\n" +
+	"\x0e_cold_start_msB\x13\n" +
+	"\x11_keep_step_values\"\x8c\x04\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -2097,7 +2126,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\fQueueHistory\x12\"\n" +
 	"\rjobs_since_ms\x18\x01 \x01(\x03R\vjobsSinceMs\x12&\n" +
 	"\x0fvalues_since_ms\x18\x02 \x01(\x03R\rvaluesSinceMs\x12*\n" +
-	"\x11failures_since_ms\x18\x03 \x01(\x03R\x0ffailuresSinceMs\"\xec\x01\n" +
+	"\x11failures_since_ms\x18\x03 \x01(\x03R\x0ffailuresSinceMs\"\xbf\x02\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x03R\apending\x12\x18\n" +
@@ -2106,7 +2135,10 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x06failed\x18\x05 \x01(\x03R\x06failed\x12\x1b\n" +
 	"\ttimed_out\x18\x06 \x01(\x03R\btimedOut\x12\x1c\n" +
 	"\tcancelled\x18\a \x01(\x03R\tcancelled\x12\x1a\n" +
-	"\bretrying\x18\b \x01(\x03R\bretrying\"\xab\x01\n" +
+	"\bretrying\x18\b \x01(\x03R\bretrying\x12%\n" +
+	"\x0efailed_retried\x18\t \x01(\x03R\rfailedRetried\x12*\n" +
+	"\x11timed_out_retried\x18\n" +
+	" \x01(\x03R\x0ftimedOutRetried\"\xab\x01\n" +
 	"\x11ListQueuesRequest\x12\x1d\n" +
 	"\n" +
 	"after_name\x18\x01 \x01(\tR\tafterName\x12\x14\n" +

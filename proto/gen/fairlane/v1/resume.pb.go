@@ -97,7 +97,8 @@ type JobCheckpoint struct {
 	SavedMs int64  `protobuf:"varint,5,opt,name=saved_ms,json=savedMs,proto3" json:"saved_ms,omitempty"`
 	Job     uint64 `protobuf:"varint,6,opt,name=job,proto3" json:"job,omitempty"`
 	Attempt int32  `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// duration_ms is how long a step ran, as its worker reported.
+	// duration_ms is how long a step ran until saved_ms, as its worker reported. A wait begins at saved_ms,
+	// and has its duration once it is over.
 	DurationMs int64 `protobuf:"varint,8,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
 	// child is the first ID of a child, and kind is its kind.
 	Child uint64 `protobuf:"varint,9,opt,name=child,proto3" json:"child,omitempty"`
@@ -124,7 +125,11 @@ type JobCheckpoint struct {
 	// from it. The worker must then send check_path before it delivers a signal.
 	Retried bool `protobuf:"varint,20,opt,name=retried,proto3" json:"retried,omitempty"`
 	// idle_ms is as in NewCheckpoint.
-	IdleMs        int64 `protobuf:"varint,21,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	IdleMs int64 `protobuf:"varint,21,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	// cost is what the attempt reported between its previous step and the save of this step or error.
+	Cost int64 `protobuf:"varint,22,opt,name=cost,proto3" json:"cost,omitempty"`
+	// value_dropped is true if the value and output were deleted when the job succeeded.
+	ValueDropped  bool `protobuf:"varint,23,opt,name=value_dropped,json=valueDropped,proto3" json:"value_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -306,6 +311,20 @@ func (x *JobCheckpoint) GetIdleMs() int64 {
 	return 0
 }
 
+func (x *JobCheckpoint) GetCost() int64 {
+	if x != nil {
+		return x.Cost
+	}
+	return 0
+}
+
+func (x *JobCheckpoint) GetValueDropped() bool {
+	if x != nil {
+		return x.ValueDropped
+	}
+	return false
+}
+
 type SaveCheckpointsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -341,6 +360,9 @@ type SaveCheckpointsRequest struct {
 	// can then delay the request by up to 50 ms while they run, which saves a suspension if they are quick.
 	// It also requests children in the response.
 	AwaitChildren bool `protobuf:"varint,14,opt,name=await_children,json=awaitChildren,proto3" json:"await_children,omitempty"`
+	// running replaces the steps that the job shows as running, unless a request with a higher sequence has
+	// already done so. Omit it until a step of the attempt has run for a second.
+	Running       *RunningSteps `protobuf:"bytes,15,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -473,6 +495,112 @@ func (x *SaveCheckpointsRequest) GetAwaitChildren() bool {
 	return false
 }
 
+func (x *SaveCheckpointsRequest) GetRunning() *RunningSteps {
+	if x != nil {
+		return x.Running
+	}
+	return nil
+}
+
+type RunningSteps struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// steps has the oldest 8 steps whose functions have run for at least a second, oldest first. It omits a
+	// step that encloses another such step.
+	Steps         []*RunningStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunningSteps) Reset() {
+	*x = RunningSteps{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunningSteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunningSteps) ProtoMessage() {}
+
+func (x *RunningSteps) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunningSteps.ProtoReflect.Descriptor instead.
+func (*RunningSteps) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RunningSteps) GetSteps() []*RunningStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+type RunningStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// duration_ms is how long it has run so far.
+	DurationMs    int64 `protobuf:"varint,2,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunningStep) Reset() {
+	*x = RunningStep{}
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunningStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunningStep) ProtoMessage() {}
+
+func (x *RunningStep) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunningStep.ProtoReflect.Descriptor instead.
+func (*RunningStep) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RunningStep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RunningStep) GetDurationMs() int64 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
 // StepCounts describes the unsaved steps of an attempt, as of the request's sequence number. A step
 // that encloses a running or waiting step does not count as running.
 type StepCounts struct {
@@ -489,7 +617,7 @@ type StepCounts struct {
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +629,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[2]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +642,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StepCounts) GetPaid() uint32 {
@@ -556,7 +684,7 @@ type StepGrant struct {
 
 func (x *StepGrant) Reset() {
 	*x = StepGrant{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -568,7 +696,7 @@ func (x *StepGrant) String() string {
 func (*StepGrant) ProtoMessage() {}
 
 func (x *StepGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[3]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -581,7 +709,7 @@ func (x *StepGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepGrant.ProtoReflect.Descriptor instead.
 func (*StepGrant) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StepGrant) GetRevision() uint64 {
@@ -628,7 +756,7 @@ type AwaitStepsRequest struct {
 
 func (x *AwaitStepsRequest) Reset() {
 	*x = AwaitStepsRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +768,7 @@ func (x *AwaitStepsRequest) String() string {
 func (*AwaitStepsRequest) ProtoMessage() {}
 
 func (x *AwaitStepsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[4]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +781,7 @@ func (x *AwaitStepsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitStepsRequest.ProtoReflect.Descriptor instead.
 func (*AwaitStepsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AwaitStepsRequest) GetSession() uint64 {
@@ -709,7 +837,7 @@ type AwaitStepsResponse struct {
 
 func (x *AwaitStepsResponse) Reset() {
 	*x = AwaitStepsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +849,7 @@ func (x *AwaitStepsResponse) String() string {
 func (*AwaitStepsResponse) ProtoMessage() {}
 
 func (x *AwaitStepsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[5]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +862,7 @@ func (x *AwaitStepsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitStepsResponse.ProtoReflect.Descriptor instead.
 func (*AwaitStepsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AwaitStepsResponse) GetGrant() *StepGrant {
@@ -770,7 +898,7 @@ type NewWait struct {
 
 func (x *NewWait) Reset() {
 	*x = NewWait{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +910,7 @@ func (x *NewWait) String() string {
 func (*NewWait) ProtoMessage() {}
 
 func (x *NewWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[6]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +923,7 @@ func (x *NewWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
 func (*NewWait) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NewWait) GetName() string {
@@ -851,7 +979,7 @@ type ForgetErrors struct {
 
 func (x *ForgetErrors) Reset() {
 	*x = ForgetErrors{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +991,7 @@ func (x *ForgetErrors) String() string {
 func (*ForgetErrors) ProtoMessage() {}
 
 func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[7]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +1004,7 @@ func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
 func (*ForgetErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ForgetErrors) GetRaised() []uint64 {
@@ -900,7 +1028,7 @@ type CheckPath struct {
 
 func (x *CheckPath) Reset() {
 	*x = CheckPath{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +1040,7 @@ func (x *CheckPath) String() string {
 func (*CheckPath) ProtoMessage() {}
 
 func (x *CheckPath) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[8]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1053,7 @@ func (x *CheckPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
 func (*CheckPath) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckPath) GetSignal() string {
@@ -967,7 +1095,7 @@ type WaitStatus struct {
 
 func (x *WaitStatus) Reset() {
 	*x = WaitStatus{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1107,7 @@ func (x *WaitStatus) String() string {
 func (*WaitStatus) ProtoMessage() {}
 
 func (x *WaitStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[9]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1120,7 @@ func (x *WaitStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
 func (*WaitStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WaitStatus) GetNumber() uint64 {
@@ -1061,7 +1189,7 @@ type NewCheckpoint struct {
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1201,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[10]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1214,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -1175,7 +1303,7 @@ type SaveCheckpointsResponse struct {
 
 func (x *SaveCheckpointsResponse) Reset() {
 	*x = SaveCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1315,7 @@ func (x *SaveCheckpointsResponse) String() string {
 func (*SaveCheckpointsResponse) ProtoMessage() {}
 
 func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[11]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1200,7 +1328,7 @@ func (x *SaveCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*SaveCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SaveCheckpointsResponse) GetCancelled() bool {
@@ -1285,7 +1413,7 @@ type EnqueueChildrenRequest struct {
 
 func (x *EnqueueChildrenRequest) Reset() {
 	*x = EnqueueChildrenRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1425,7 @@ func (x *EnqueueChildrenRequest) String() string {
 func (*EnqueueChildrenRequest) ProtoMessage() {}
 
 func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[12]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1438,7 @@ func (x *EnqueueChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EnqueueChildrenRequest) GetSession() uint64 {
@@ -1351,7 +1479,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1363,7 +1491,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[13]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1376,7 +1504,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NewChild) GetName() string {
@@ -1417,7 +1545,7 @@ type EnqueueChildrenResponse struct {
 
 func (x *EnqueueChildrenResponse) Reset() {
 	*x = EnqueueChildrenResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1557,7 @@ func (x *EnqueueChildrenResponse) String() string {
 func (*EnqueueChildrenResponse) ProtoMessage() {}
 
 func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[14]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1570,7 @@ func (x *EnqueueChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildrenResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EnqueueChildrenResponse) GetIds() []uint64 {
@@ -1492,7 +1620,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1632,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[15]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1645,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SignalJobRequest) GetId() uint64 {
@@ -1587,16 +1715,20 @@ type SignalJobResponse struct {
 	// stored is false if the signal had already been set. The first value is kept.
 	Stored bool `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
 	// id is the job that has the signal, and state is its state after this request.
-	Id            uint64    `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	State         JobState  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
-	Position      *Position `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
+	Id       uint64    `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	State    JobState  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
+	Position *Position `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
+	// early is true if the signal was stored and the job has not begun to wait for it.
+	Early bool `protobuf:"varint,5,opt,name=early,proto3" json:"early,omitempty"`
+	// warning is set if the signal is early and the job waits for another one, which suggests a wrong name.
+	Warning       string `protobuf:"bytes,6,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1740,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[16]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1753,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SignalJobResponse) GetStored() bool {
@@ -1652,6 +1784,20 @@ func (x *SignalJobResponse) GetPosition() *Position {
 	return nil
 }
 
+func (x *SignalJobResponse) GetEarly() bool {
+	if x != nil {
+		return x.Early
+	}
+	return false
+}
+
+func (x *SignalJobResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 type ListCheckpointsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id selects the job. A job that was replaced by a retry has the checkpoints of that retry.
@@ -1669,14 +1815,16 @@ type ListCheckpointsRequest struct {
 	// limit is the page size: default 100, at most 1000. A page with large values is shorter.
 	Limit int32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	// replay also lists errors and waits. Set it only for a job that has replay_records.
-	Replay        bool `protobuf:"varint,8,opt,name=replay,proto3" json:"replay,omitempty"`
+	Replay bool `protobuf:"varint,8,opt,name=replay,proto3" json:"replay,omitempty"`
+	// kept also lists the checkpoints of a job that has succeeded, which otherwise has none.
+	Kept          bool `protobuf:"varint,9,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1836,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[17]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1849,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListCheckpointsRequest) GetId() uint64 {
@@ -1760,6 +1908,13 @@ func (x *ListCheckpointsRequest) GetReplay() bool {
 	return false
 }
 
+func (x *ListCheckpointsRequest) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
 type ListCheckpointsResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Checkpoints []*JobCheckpoint       `protobuf:"bytes,1,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
@@ -1772,7 +1927,7 @@ type ListCheckpointsResponse struct {
 
 func (x *ListCheckpointsResponse) Reset() {
 	*x = ListCheckpointsResponse{}
-	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1939,7 @@ func (x *ListCheckpointsResponse) String() string {
 func (*ListCheckpointsResponse) ProtoMessage() {}
 
 func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_resume_proto_msgTypes[18]
+	mi := &file_fairlane_v1_resume_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +1952,7 @@ func (x *ListCheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_resume_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListCheckpointsResponse) GetCheckpoints() []*JobCheckpoint {
@@ -1825,7 +1980,7 @@ var File_fairlane_v1_resume_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/resume.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa8\x04\n" +
+	"\x18fairlane/v1/resume.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xe1\x04\n" +
 	"\rJobCheckpoint\x12/\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1851,7 +2006,9 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x06output\x18\x12 \x01(\fR\x06output\x12\x16\n" +
 	"\x06echoed\x18\x13 \x01(\bR\x06echoed\x12\x18\n" +
 	"\aretried\x18\x14 \x01(\bR\aretried\x12\x17\n" +
-	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\"\x9a\x04\n" +
+	"\aidle_ms\x18\x15 \x01(\x03R\x06idleMs\x12\x12\n" +
+	"\x04cost\x18\x16 \x01(\x03R\x04cost\x12#\n" +
+	"\rvalue_dropped\x18\x17 \x01(\bR\fvalueDropped\"\xcf\x04\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -1869,8 +2026,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"check_path\x18\v \x01(\v2\x16.fairlane.v1.CheckPathR\tcheckPath\x12\x17\n" +
 	"\abusy_ms\x18\f \x01(\x03R\x06busyMs\x12-\n" +
 	"\x05steps\x18\r \x01(\v2\x17.fairlane.v1.StepCountsR\x05steps\x12%\n" +
-	"\x0eawait_children\x18\x0e \x01(\bR\rawaitChildrenB\a\n" +
-	"\x05_cost\"T\n" +
+	"\x0eawait_children\x18\x0e \x01(\bR\rawaitChildren\x123\n" +
+	"\arunning\x18\x0f \x01(\v2\x19.fairlane.v1.RunningStepsR\arunningB\a\n" +
+	"\x05_cost\">\n" +
+	"\fRunningSteps\x12.\n" +
+	"\x05steps\x18\x01 \x03(\v2\x18.fairlane.v1.RunningStepR\x05steps\"B\n" +
+	"\vRunningStep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vduration_ms\x18\x02 \x01(\x03R\n" +
+	"durationMs\"T\n" +
 	"\n" +
 	"StepCounts\x12\x12\n" +
 	"\x04paid\x18\x01 \x01(\rR\x04paid\x12\x18\n" +
@@ -1957,12 +2121,14 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x04json\x18\x03 \x01(\tH\x00R\x04json\x12\x14\n" +
 	"\x04data\x18\x04 \x01(\fH\x00R\x04data\x12+\n" +
 	"\x06repeat\x18\x05 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeatB\a\n" +
-	"\x05value\"\x9b\x01\n" +
+	"\x05value\"\xcb\x01\n" +
 	"\x11SignalJobResponse\x12\x16\n" +
 	"\x06stored\x18\x01 \x01(\bR\x06stored\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12+\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xdf\x01\n" +
+	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x14\n" +
+	"\x05early\x18\x05 \x01(\bR\x05early\x12\x18\n" +
+	"\awarning\x18\x06 \x01(\tR\awarning\"\xf3\x01\n" +
 	"\x16ListCheckpointsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x16\n" +
@@ -1971,7 +2137,8 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05after\x18\x06 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\a \x01(\x05R\x05limit\x12\x16\n" +
-	"\x06replay\x18\b \x01(\bR\x06replay\"\x8c\x01\n" +
+	"\x06replay\x18\b \x01(\bR\x06replay\x12\x12\n" +
+	"\x04kept\x18\t \x01(\bR\x04kept\"\x8c\x01\n" +
 	"\x17ListCheckpointsResponse\x12<\n" +
 	"\vcheckpoints\x18\x01 \x03(\v2\x1a.fairlane.v1.JobCheckpointR\vcheckpoints\x12\x1d\n" +
 	"\n" +
@@ -2007,73 +2174,77 @@ func file_fairlane_v1_resume_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_resume_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_fairlane_v1_resume_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_fairlane_v1_resume_proto_goTypes = []any{
 	(CheckpointType)(0),             // 0: fairlane.v1.CheckpointType
 	(*JobCheckpoint)(nil),           // 1: fairlane.v1.JobCheckpoint
 	(*SaveCheckpointsRequest)(nil),  // 2: fairlane.v1.SaveCheckpointsRequest
-	(*StepCounts)(nil),              // 3: fairlane.v1.StepCounts
-	(*StepGrant)(nil),               // 4: fairlane.v1.StepGrant
-	(*AwaitStepsRequest)(nil),       // 5: fairlane.v1.AwaitStepsRequest
-	(*AwaitStepsResponse)(nil),      // 6: fairlane.v1.AwaitStepsResponse
-	(*NewWait)(nil),                 // 7: fairlane.v1.NewWait
-	(*ForgetErrors)(nil),            // 8: fairlane.v1.ForgetErrors
-	(*CheckPath)(nil),               // 9: fairlane.v1.CheckPath
-	(*WaitStatus)(nil),              // 10: fairlane.v1.WaitStatus
-	(*NewCheckpoint)(nil),           // 11: fairlane.v1.NewCheckpoint
-	(*SaveCheckpointsResponse)(nil), // 12: fairlane.v1.SaveCheckpointsResponse
-	(*EnqueueChildrenRequest)(nil),  // 13: fairlane.v1.EnqueueChildrenRequest
-	(*NewChild)(nil),                // 14: fairlane.v1.NewChild
-	(*EnqueueChildrenResponse)(nil), // 15: fairlane.v1.EnqueueChildrenResponse
-	(*SignalJobRequest)(nil),        // 16: fairlane.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),       // 17: fairlane.v1.SignalJobResponse
-	(*ListCheckpointsRequest)(nil),  // 18: fairlane.v1.ListCheckpointsRequest
-	(*ListCheckpointsResponse)(nil), // 19: fairlane.v1.ListCheckpointsResponse
-	(*Position)(nil),                // 20: fairlane.v1.Position
-	(*Job)(nil),                     // 21: fairlane.v1.Job
-	(*NewJob)(nil),                  // 22: fairlane.v1.NewJob
-	(*ErrorBody)(nil),               // 23: fairlane.v1.ErrorBody
-	(*Repeat)(nil),                  // 24: fairlane.v1.Repeat
-	(JobState)(0),                   // 25: fairlane.v1.JobState
+	(*RunningSteps)(nil),            // 3: fairlane.v1.RunningSteps
+	(*RunningStep)(nil),             // 4: fairlane.v1.RunningStep
+	(*StepCounts)(nil),              // 5: fairlane.v1.StepCounts
+	(*StepGrant)(nil),               // 6: fairlane.v1.StepGrant
+	(*AwaitStepsRequest)(nil),       // 7: fairlane.v1.AwaitStepsRequest
+	(*AwaitStepsResponse)(nil),      // 8: fairlane.v1.AwaitStepsResponse
+	(*NewWait)(nil),                 // 9: fairlane.v1.NewWait
+	(*ForgetErrors)(nil),            // 10: fairlane.v1.ForgetErrors
+	(*CheckPath)(nil),               // 11: fairlane.v1.CheckPath
+	(*WaitStatus)(nil),              // 12: fairlane.v1.WaitStatus
+	(*NewCheckpoint)(nil),           // 13: fairlane.v1.NewCheckpoint
+	(*SaveCheckpointsResponse)(nil), // 14: fairlane.v1.SaveCheckpointsResponse
+	(*EnqueueChildrenRequest)(nil),  // 15: fairlane.v1.EnqueueChildrenRequest
+	(*NewChild)(nil),                // 16: fairlane.v1.NewChild
+	(*EnqueueChildrenResponse)(nil), // 17: fairlane.v1.EnqueueChildrenResponse
+	(*SignalJobRequest)(nil),        // 18: fairlane.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),       // 19: fairlane.v1.SignalJobResponse
+	(*ListCheckpointsRequest)(nil),  // 20: fairlane.v1.ListCheckpointsRequest
+	(*ListCheckpointsResponse)(nil), // 21: fairlane.v1.ListCheckpointsResponse
+	(*Position)(nil),                // 22: fairlane.v1.Position
+	(*Job)(nil),                     // 23: fairlane.v1.Job
+	(*NewJob)(nil),                  // 24: fairlane.v1.NewJob
+	(*ErrorBody)(nil),               // 25: fairlane.v1.ErrorBody
+	(*Repeat)(nil),                  // 26: fairlane.v1.Repeat
+	(JobState)(0),                   // 27: fairlane.v1.JobState
 }
 var file_fairlane_v1_resume_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.JobCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	11, // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
-	7,  // 2: fairlane.v1.SaveCheckpointsRequest.waits:type_name -> fairlane.v1.NewWait
-	8,  // 3: fairlane.v1.SaveCheckpointsRequest.forget:type_name -> fairlane.v1.ForgetErrors
-	9,  // 4: fairlane.v1.SaveCheckpointsRequest.check_path:type_name -> fairlane.v1.CheckPath
-	3,  // 5: fairlane.v1.SaveCheckpointsRequest.steps:type_name -> fairlane.v1.StepCounts
-	3,  // 6: fairlane.v1.AwaitStepsRequest.steps:type_name -> fairlane.v1.StepCounts
-	4,  // 7: fairlane.v1.AwaitStepsResponse.grant:type_name -> fairlane.v1.StepGrant
-	0,  // 8: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
-	20, // 9: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
-	10, // 10: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
-	4,  // 11: fairlane.v1.SaveCheckpointsResponse.grant:type_name -> fairlane.v1.StepGrant
-	21, // 12: fairlane.v1.SaveCheckpointsResponse.children:type_name -> fairlane.v1.Job
-	14, // 13: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
-	22, // 14: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
-	23, // 15: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
-	20, // 16: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
-	24, // 17: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
-	25, // 18: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
-	20, // 19: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
-	0,  // 20: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
-	1,  // 21: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
-	2,  // 22: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
-	13, // 23: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
-	16, // 24: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
-	18, // 25: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
-	5,  // 26: fairlane.v1.StepLimitService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
-	12, // 27: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
-	15, // 28: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
-	17, // 29: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
-	19, // 30: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
-	6,  // 31: fairlane.v1.StepLimitService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
-	27, // [27:32] is the sub-list for method output_type
-	22, // [22:27] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	13, // 1: fairlane.v1.SaveCheckpointsRequest.checkpoints:type_name -> fairlane.v1.NewCheckpoint
+	9,  // 2: fairlane.v1.SaveCheckpointsRequest.waits:type_name -> fairlane.v1.NewWait
+	10, // 3: fairlane.v1.SaveCheckpointsRequest.forget:type_name -> fairlane.v1.ForgetErrors
+	11, // 4: fairlane.v1.SaveCheckpointsRequest.check_path:type_name -> fairlane.v1.CheckPath
+	5,  // 5: fairlane.v1.SaveCheckpointsRequest.steps:type_name -> fairlane.v1.StepCounts
+	3,  // 6: fairlane.v1.SaveCheckpointsRequest.running:type_name -> fairlane.v1.RunningSteps
+	4,  // 7: fairlane.v1.RunningSteps.steps:type_name -> fairlane.v1.RunningStep
+	5,  // 8: fairlane.v1.AwaitStepsRequest.steps:type_name -> fairlane.v1.StepCounts
+	6,  // 9: fairlane.v1.AwaitStepsResponse.grant:type_name -> fairlane.v1.StepGrant
+	0,  // 10: fairlane.v1.NewCheckpoint.type:type_name -> fairlane.v1.CheckpointType
+	22, // 11: fairlane.v1.SaveCheckpointsResponse.position:type_name -> fairlane.v1.Position
+	12, // 12: fairlane.v1.SaveCheckpointsResponse.waits:type_name -> fairlane.v1.WaitStatus
+	6,  // 13: fairlane.v1.SaveCheckpointsResponse.grant:type_name -> fairlane.v1.StepGrant
+	23, // 14: fairlane.v1.SaveCheckpointsResponse.children:type_name -> fairlane.v1.Job
+	16, // 15: fairlane.v1.EnqueueChildrenRequest.children:type_name -> fairlane.v1.NewChild
+	24, // 16: fairlane.v1.NewChild.job:type_name -> fairlane.v1.NewJob
+	25, // 17: fairlane.v1.EnqueueChildrenResponse.error:type_name -> fairlane.v1.ErrorBody
+	22, // 18: fairlane.v1.EnqueueChildrenResponse.position:type_name -> fairlane.v1.Position
+	26, // 19: fairlane.v1.SignalJobRequest.repeat:type_name -> fairlane.v1.Repeat
+	27, // 20: fairlane.v1.SignalJobResponse.state:type_name -> fairlane.v1.JobState
+	22, // 21: fairlane.v1.SignalJobResponse.position:type_name -> fairlane.v1.Position
+	0,  // 22: fairlane.v1.ListCheckpointsRequest.type:type_name -> fairlane.v1.CheckpointType
+	1,  // 23: fairlane.v1.ListCheckpointsResponse.checkpoints:type_name -> fairlane.v1.JobCheckpoint
+	2,  // 24: fairlane.v1.ResumeService.SaveCheckpoints:input_type -> fairlane.v1.SaveCheckpointsRequest
+	15, // 25: fairlane.v1.ResumeService.EnqueueChildren:input_type -> fairlane.v1.EnqueueChildrenRequest
+	18, // 26: fairlane.v1.ResumeService.SignalJob:input_type -> fairlane.v1.SignalJobRequest
+	20, // 27: fairlane.v1.ResumeService.ListCheckpoints:input_type -> fairlane.v1.ListCheckpointsRequest
+	7,  // 28: fairlane.v1.StepLimitService.AwaitSteps:input_type -> fairlane.v1.AwaitStepsRequest
+	14, // 29: fairlane.v1.ResumeService.SaveCheckpoints:output_type -> fairlane.v1.SaveCheckpointsResponse
+	17, // 30: fairlane.v1.ResumeService.EnqueueChildren:output_type -> fairlane.v1.EnqueueChildrenResponse
+	19, // 31: fairlane.v1.ResumeService.SignalJob:output_type -> fairlane.v1.SignalJobResponse
+	21, // 32: fairlane.v1.ResumeService.ListCheckpoints:output_type -> fairlane.v1.ListCheckpointsResponse
+	8,  // 33: fairlane.v1.StepLimitService.AwaitSteps:output_type -> fairlane.v1.AwaitStepsResponse
+	29, // [29:34] is the sub-list for method output_type
+	24, // [24:29] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_resume_proto_init() }
@@ -2083,8 +2254,8 @@ func file_fairlane_v1_resume_proto_init() {
 	}
 	file_fairlane_v1_job_proto_init()
 	file_fairlane_v1_resume_proto_msgTypes[1].OneofWrappers = []any{}
-	file_fairlane_v1_resume_proto_msgTypes[4].OneofWrappers = []any{}
-	file_fairlane_v1_resume_proto_msgTypes[15].OneofWrappers = []any{
+	file_fairlane_v1_resume_proto_msgTypes[6].OneofWrappers = []any{}
+	file_fairlane_v1_resume_proto_msgTypes[17].OneofWrappers = []any{
 		(*SignalJobRequest_Json)(nil),
 		(*SignalJobRequest_Data)(nil),
 	}
@@ -2094,7 +2265,7 @@ func file_fairlane_v1_resume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_resume_proto_rawDesc), len(file_fairlane_v1_resume_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -2921,7 +2921,8 @@ type Resume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// owner is the latest fresh retry in the job's place. 0: the origin owns the checkpoints.
 	Owner uint64 `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
-	// checkpoints and bytes measure what the owner has. They are 0 once the job has succeeded or was replaced.
+	// checkpoints and bytes measure what the owner has. They are 0 once the job was replaced or, before
+	// rules 10, has succeeded.
 	Checkpoints uint32 `protobuf:"varint,2,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	Bytes       int64  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// resumes: only a resumable worker gets the job.
@@ -2944,7 +2945,14 @@ type Resume struct {
 	// finishing: the job continues while others are postponed, because checkpoints are short of space.
 	Finishing bool `protobuf:"varint,15,opt,name=finishing,proto3" json:"finishing,omitempty"`
 	// full_quota rejected a child while the job had no unfinished ones. A suspension clears it.
-	FullQuota     *FullQuota `protobuf:"bytes,20,opt,name=full_quota,json=fullQuota,proto3" json:"full_quota,omitempty"`
+	FullQuota *FullQuota `protobuf:"bytes,20,opt,name=full_quota,json=fullQuota,proto3" json:"full_quota,omitempty"`
+	// Since rules 10, as what follows. live is about the latest claim, until the job waits again or succeeds.
+	Live       *LiveAttempt `protobuf:"bytes,21,opt,name=live,proto3" json:"live,omitempty"`
+	FailedStep string       `protobuf:"bytes,22,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	// rewound_by is the latest retry since the owner that began from a step.
+	RewoundBy uint64 `protobuf:"varint,23,opt,name=rewound_by,json=rewoundBy,proto3" json:"rewound_by,omitempty"`
+	// values_dropped: the job has succeeded, and bytes excludes the values and output of its checkpoints.
+	ValuesDropped bool `protobuf:"varint,24,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3091,6 +3099,157 @@ func (x *Resume) GetFullQuota() *FullQuota {
 	return nil
 }
 
+func (x *Resume) GetLive() *LiveAttempt {
+	if x != nil {
+		return x.Live
+	}
+	return nil
+}
+
+func (x *Resume) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
+}
+
+func (x *Resume) GetRewoundBy() uint64 {
+	if x != nil {
+		return x.RewoundBy
+	}
+	return 0
+}
+
+func (x *Resume) GetValuesDropped() bool {
+	if x != nil {
+		return x.ValuesDropped
+	}
+	return false
+}
+
+type LiveAttempt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// running is from the save with this sequence.
+	Running  []*StartedStep `protobuf:"bytes,1,rep,name=running,proto3" json:"running,omitempty"`
+	Sequence uint64         `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// raised is the step whose error the handler has raised.
+	Raised *StartedStep `protobuf:"bytes,3,opt,name=raised,proto3" json:"raised,omitempty"`
+	// step_costs is the part of the attempt's cost that saved steps and errors have.
+	StepCosts     int64 `protobuf:"varint,4,opt,name=step_costs,json=stepCosts,proto3" json:"step_costs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LiveAttempt) Reset() {
+	*x = LiveAttempt{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LiveAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LiveAttempt) ProtoMessage() {}
+
+func (x *LiveAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LiveAttempt.ProtoReflect.Descriptor instead.
+func (*LiveAttempt) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *LiveAttempt) GetRunning() []*StartedStep {
+	if x != nil {
+		return x.Running
+	}
+	return nil
+}
+
+func (x *LiveAttempt) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *LiveAttempt) GetRaised() *StartedStep {
+	if x != nil {
+		return x.Raised
+	}
+	return nil
+}
+
+func (x *LiveAttempt) GetStepCosts() int64 {
+	if x != nil {
+		return x.StepCosts
+	}
+	return 0
+}
+
+type StartedStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	StartedMs     int64                  `protobuf:"varint,2,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartedStep) Reset() {
+	*x = StartedStep{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartedStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartedStep) ProtoMessage() {}
+
+func (x *StartedStep) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartedStep.ProtoReflect.Descriptor instead.
+func (*StartedStep) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StartedStep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StartedStep) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
 // Replay is what a job needs to take the same path again.
 type Replay struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3115,7 +3274,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3127,7 +3286,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3140,7 +3299,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Replay) GetLast() uint64 {
@@ -3222,7 +3381,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3393,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3406,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Suspension) GetSignal() string {
@@ -3327,7 +3486,7 @@ type FullQuota struct {
 
 func (x *FullQuota) Reset() {
 	*x = FullQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3498,7 @@ func (x *FullQuota) String() string {
 func (*FullQuota) ProtoMessage() {}
 
 func (x *FullQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3511,7 @@ func (x *FullQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullQuota.ProtoReflect.Descriptor instead.
 func (*FullQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FullQuota) GetOf() string {
@@ -3393,7 +3552,7 @@ type AttemptCost struct {
 
 func (x *AttemptCost) Reset() {
 	*x = AttemptCost{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3564,7 @@ func (x *AttemptCost) String() string {
 func (*AttemptCost) ProtoMessage() {}
 
 func (x *AttemptCost) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3418,7 +3577,7 @@ func (x *AttemptCost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptCost.ProtoReflect.Descriptor instead.
 func (*AttemptCost) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AttemptCost) GetAttempt() int32 {
@@ -3451,13 +3610,14 @@ type SaveCheckpoints struct {
 	CheckPath     *CheckPath    `protobuf:"bytes,11,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
 	BusyMs        int64         `protobuf:"varint,12,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"`
 	Steps         *StepCounts   `protobuf:"bytes,13,opt,name=steps,proto3" json:"steps,omitempty"`
+	Running       *RunningSteps `protobuf:"bytes,14,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveCheckpoints) Reset() {
 	*x = SaveCheckpoints{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3629,7 @@ func (x *SaveCheckpoints) String() string {
 func (*SaveCheckpoints) ProtoMessage() {}
 
 func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3642,7 @@ func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveCheckpoints.ProtoReflect.Descriptor instead.
 func (*SaveCheckpoints) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SaveCheckpoints) GetSession() uint64 {
@@ -3576,6 +3736,109 @@ func (x *SaveCheckpoints) GetSteps() *StepCounts {
 	return nil
 }
 
+func (x *SaveCheckpoints) GetRunning() *RunningSteps {
+	if x != nil {
+		return x.Running
+	}
+	return nil
+}
+
+type RunningSteps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Steps         []*RunningStep         `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunningSteps) Reset() {
+	*x = RunningSteps{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunningSteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunningSteps) ProtoMessage() {}
+
+func (x *RunningSteps) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunningSteps.ProtoReflect.Descriptor instead.
+func (*RunningSteps) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RunningSteps) GetSteps() []*RunningStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+type RunningStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	DurationMs    int64                  `protobuf:"varint,2,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunningStep) Reset() {
+	*x = RunningStep{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunningStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunningStep) ProtoMessage() {}
+
+func (x *RunningStep) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunningStep.ProtoReflect.Descriptor instead.
+func (*RunningStep) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RunningStep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RunningStep) GetDurationMs() int64 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
 type StepCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Paid          uint32                 `protobuf:"varint,1,opt,name=paid,proto3" json:"paid,omitempty"`
@@ -3587,7 +3850,7 @@ type StepCounts struct {
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3862,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3875,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StepCounts) GetPaid() uint32 {
@@ -3648,7 +3911,7 @@ type StepGrant struct {
 
 func (x *StepGrant) Reset() {
 	*x = StepGrant{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3660,7 +3923,7 @@ func (x *StepGrant) String() string {
 func (*StepGrant) ProtoMessage() {}
 
 func (x *StepGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3673,7 +3936,7 @@ func (x *StepGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepGrant.ProtoReflect.Descriptor instead.
 func (*StepGrant) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StepGrant) GetRevision() uint64 {
@@ -3718,7 +3981,7 @@ type NewWait struct {
 
 func (x *NewWait) Reset() {
 	*x = NewWait{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3730,7 +3993,7 @@ func (x *NewWait) String() string {
 func (*NewWait) ProtoMessage() {}
 
 func (x *NewWait) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3743,7 +4006,7 @@ func (x *NewWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewWait.ProtoReflect.Descriptor instead.
 func (*NewWait) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NewWait) GetName() string {
@@ -3797,7 +4060,7 @@ type ForgetErrors struct {
 
 func (x *ForgetErrors) Reset() {
 	*x = ForgetErrors{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +4072,7 @@ func (x *ForgetErrors) String() string {
 func (*ForgetErrors) ProtoMessage() {}
 
 func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +4085,7 @@ func (x *ForgetErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetErrors.ProtoReflect.Descriptor instead.
 func (*ForgetErrors) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ForgetErrors) GetRaised() []uint64 {
@@ -3843,7 +4106,7 @@ type CheckPath struct {
 
 func (x *CheckPath) Reset() {
 	*x = CheckPath{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3855,7 +4118,7 @@ func (x *CheckPath) String() string {
 func (*CheckPath) ProtoMessage() {}
 
 func (x *CheckPath) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3868,7 +4131,7 @@ func (x *CheckPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPath.ProtoReflect.Descriptor instead.
 func (*CheckPath) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CheckPath) GetSignal() string {
@@ -3906,7 +4169,7 @@ type WaitStatus struct {
 
 func (x *WaitStatus) Reset() {
 	*x = WaitStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +4181,7 @@ func (x *WaitStatus) String() string {
 func (*WaitStatus) ProtoMessage() {}
 
 func (x *WaitStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +4194,7 @@ func (x *WaitStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStatus.ProtoReflect.Descriptor instead.
 func (*WaitStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WaitStatus) GetNumber() uint64 {
@@ -3993,7 +4256,7 @@ type NewCheckpoint struct {
 
 func (x *NewCheckpoint) Reset() {
 	*x = NewCheckpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4268,7 @@ func (x *NewCheckpoint) String() string {
 func (*NewCheckpoint) ProtoMessage() {}
 
 func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4281,7 @@ func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
 func (*NewCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NewCheckpoint) GetType() CheckpointType {
@@ -4088,7 +4351,7 @@ type EnqueueChildren struct {
 
 func (x *EnqueueChildren) Reset() {
 	*x = EnqueueChildren{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4363,7 @@ func (x *EnqueueChildren) String() string {
 func (*EnqueueChildren) ProtoMessage() {}
 
 func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4376,7 @@ func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueChildren.ProtoReflect.Descriptor instead.
 func (*EnqueueChildren) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *EnqueueChildren) GetSession() uint64 {
@@ -4149,7 +4412,7 @@ type NewChild struct {
 
 func (x *NewChild) Reset() {
 	*x = NewChild{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4424,7 @@ func (x *NewChild) String() string {
 func (*NewChild) ProtoMessage() {}
 
 func (x *NewChild) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4437,7 @@ func (x *NewChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
 func (*NewChild) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NewChild) GetName() string {
@@ -4209,7 +4472,7 @@ type SignalJob struct {
 
 func (x *SignalJob) Reset() {
 	*x = SignalJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4221,7 +4484,7 @@ func (x *SignalJob) String() string {
 func (*SignalJob) ProtoMessage() {}
 
 func (x *SignalJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4234,7 +4497,7 @@ func (x *SignalJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJob.ProtoReflect.Descriptor instead.
 func (*SignalJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SignalJob) GetJob() uint64 {
@@ -4272,7 +4535,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4547,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4560,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Suspend) GetSignal() string {
@@ -4345,7 +4608,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4620,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4633,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -4390,7 +4653,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4665,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4678,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Label) GetKey() string {
@@ -4460,7 +4723,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4735,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4748,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NewJob) GetKind() string {
@@ -4604,7 +4867,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4616,7 +4879,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4629,7 +4892,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -4656,7 +4919,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4668,7 +4931,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4681,7 +4944,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -4708,7 +4971,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4983,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4996,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -4762,7 +5025,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4774,7 +5037,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4787,7 +5050,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4834,7 +5097,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5109,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5122,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -4979,7 +5242,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4991,7 +5254,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5004,7 +5267,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -5032,7 +5295,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5044,7 +5307,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5057,7 +5320,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -5088,7 +5351,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5100,7 +5363,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5113,7 +5376,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -5157,7 +5420,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5169,7 +5432,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5182,7 +5445,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -5215,7 +5478,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5490,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5503,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Success) GetResult() []byte {
@@ -5263,7 +5526,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5538,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5551,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Failure) GetError() string {
@@ -5330,7 +5593,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5605,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5618,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -5381,7 +5644,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5393,7 +5656,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5406,7 +5669,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -5426,7 +5689,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5438,7 +5701,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5451,7 +5714,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -5477,7 +5740,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5752,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +5765,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -5520,14 +5783,16 @@ type Retry struct {
 	// repair is since rules 9. It cannot be combined with payload.
 	Repair bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
 	// fresh: the retry inherits no checkpoints. Since rules 9.
-	Fresh         bool `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`
+	Fresh bool `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`
+	// from_step is since rules 10.
+	FromStep      string `protobuf:"bytes,5,opt,name=from_step,json=fromStep,proto3" json:"from_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5539,7 +5804,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5552,7 +5817,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -5583,6 +5848,13 @@ func (x *Retry) GetFresh() bool {
 	return false
 }
 
+func (x *Retry) GetFromStep() string {
+	if x != nil {
+		return x.FromStep
+	}
+	return ""
+}
+
 type Payload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -5593,7 +5865,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5877,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5890,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Payload) GetData() []byte {
@@ -5655,7 +5927,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5667,7 +5939,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5680,7 +5952,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -5749,7 +6021,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5761,7 +6033,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5774,7 +6046,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -5801,7 +6073,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5813,7 +6085,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5826,7 +6098,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -5852,7 +6124,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +6136,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +6149,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -5897,7 +6169,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5909,7 +6181,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5922,7 +6194,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -5942,7 +6214,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6226,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6239,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -5991,7 +6263,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6003,7 +6275,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +6288,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -6067,14 +6339,16 @@ type QueueSettings struct {
 	PriorityCeiling    *int32 `protobuf:"varint,14,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
 	AffinityWaitMs     *int64 `protobuf:"varint,15,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
 	// Since rules 9.
-	ColdStartMs   *int64 `protobuf:"varint,16,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ColdStartMs *int64 `protobuf:"varint,16,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
+	// Since rules 10.
+	KeepStepValues *bool `protobuf:"varint,20,opt,name=keep_step_values,json=keepStepValues,proto3,oneof" json:"keep_step_values,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6360,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6373,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -6214,6 +6488,13 @@ func (x *QueueSettings) GetColdStartMs() int64 {
 	return 0
 }
 
+func (x *QueueSettings) GetKeepStepValues() bool {
+	if x != nil && x.KeepStepValues != nil {
+		return *x.KeepStepValues
+	}
+	return false
+}
+
 type Rate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Amount        int64                  `protobuf:"varint,1,opt,name=amount,proto3" json:"amount,omitempty"`
@@ -6224,7 +6505,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6236,7 +6517,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6249,7 +6530,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -6279,7 +6560,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6291,7 +6572,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6304,7 +6585,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -6351,7 +6632,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6363,7 +6644,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6376,7 +6657,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -6402,7 +6683,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6414,7 +6695,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6427,7 +6708,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -6489,7 +6770,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6501,7 +6782,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6795,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -6543,7 +6824,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6555,7 +6836,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6568,7 +6849,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetLimit) GetName() string {
@@ -6603,7 +6884,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6615,7 +6896,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6628,7 +6909,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -6657,7 +6938,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +6950,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +6963,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -6717,7 +6998,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6729,7 +7010,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6742,7 +7023,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -6779,7 +7060,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6791,7 +7072,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6804,7 +7085,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetUser) GetName() string {
@@ -6841,7 +7122,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6853,7 +7134,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6866,7 +7147,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -6903,7 +7184,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6915,7 +7196,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6928,7 +7209,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetQueue) GetName() string {
@@ -6961,7 +7242,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7254,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7267,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -7036,7 +7317,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7048,7 +7329,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7061,7 +7342,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -7241,7 +7522,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7253,7 +7534,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7266,7 +7547,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -7294,7 +7575,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7306,7 +7587,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7319,7 +7600,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SetNode) GetId() string {
@@ -7374,7 +7655,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7386,7 +7667,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7399,7 +7680,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -7427,7 +7708,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7439,7 +7720,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7452,7 +7733,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NameCluster) GetId() string {
@@ -7501,7 +7782,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7513,7 +7794,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7526,7 +7807,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -7566,7 +7847,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7859,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7872,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Schedule) GetName() string {
@@ -7713,7 +7994,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7725,7 +8006,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7738,7 +8019,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -7792,7 +8073,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7804,7 +8085,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +8098,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -7886,7 +8167,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7898,7 +8179,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7911,7 +8192,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -7937,7 +8218,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8230,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7962,7 +8243,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -7986,7 +8267,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7998,7 +8279,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8011,7 +8292,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -8059,7 +8340,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8352,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8365,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -8109,7 +8390,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8121,7 +8402,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8415,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -8182,7 +8463,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8194,7 +8475,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8207,7 +8488,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -8240,7 +8521,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8533,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8546,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -8349,7 +8630,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8361,7 +8642,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8374,7 +8655,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -8458,7 +8739,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8470,7 +8751,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8483,7 +8764,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ApiKey) GetName() string {
@@ -8657,7 +8938,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8669,7 +8950,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8682,7 +8963,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -8759,7 +9040,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +9052,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +9065,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -8834,7 +9115,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +9127,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +9140,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -8886,7 +9167,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9179,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9192,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -8931,7 +9212,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8943,7 +9224,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8956,7 +9237,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *KeyUse) GetName() string {
@@ -8984,7 +9265,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8996,7 +9277,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9009,7 +9290,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Note) GetAction() string {
@@ -9035,7 +9316,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9047,7 +9328,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9060,7 +9341,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -9103,7 +9384,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9115,7 +9396,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9128,7 +9409,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -9507,7 +9788,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +9800,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +9813,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -9559,7 +9840,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9571,7 +9852,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9584,7 +9865,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Param) GetKey() string {
@@ -9619,7 +9900,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9631,7 +9912,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9644,7 +9925,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -9712,7 +9993,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +10005,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9737,7 +10018,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -9758,7 +10039,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9770,7 +10051,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9783,7 +10064,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -9826,7 +10107,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9838,7 +10119,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9851,7 +10132,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -9928,7 +10209,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9940,7 +10221,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9953,7 +10234,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -9989,7 +10270,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10001,7 +10282,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10014,7 +10295,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -10054,7 +10335,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10066,7 +10347,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10079,7 +10360,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -10099,7 +10380,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10111,7 +10392,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10405,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -10155,7 +10436,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10167,7 +10448,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,7 +10461,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -10223,7 +10504,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10235,7 +10516,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10248,7 +10529,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -10295,7 +10576,7 @@ type SaveResult struct {
 
 func (x *SaveResult) Reset() {
 	*x = SaveResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10307,7 +10588,7 @@ func (x *SaveResult) String() string {
 func (*SaveResult) ProtoMessage() {}
 
 func (x *SaveResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10320,7 +10601,7 @@ func (x *SaveResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
 func (*SaveResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SaveResult) GetCancelled() bool {
@@ -10405,7 +10686,7 @@ type ChildrenResult struct {
 
 func (x *ChildrenResult) Reset() {
 	*x = ChildrenResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10417,7 +10698,7 @@ func (x *ChildrenResult) String() string {
 func (*ChildrenResult) ProtoMessage() {}
 
 func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10430,7 +10711,7 @@ func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChildrenResult.ProtoReflect.Descriptor instead.
 func (*ChildrenResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ChildrenResult) GetJobs() []uint64 {
@@ -10455,17 +10736,20 @@ func (x *ChildrenResult) GetUnfinished() uint64 {
 }
 
 type SignalResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stored        bool                   `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
-	Job           uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
-	State         State                  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Stored bool                   `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
+	Job    uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
+	State  State                  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	// Since rules 10. early: the job has no open wait for the signal. awaited is then one for which it has.
+	Early         bool   `protobuf:"varint,4,opt,name=early,proto3" json:"early,omitempty"`
+	Awaited       string `protobuf:"bytes,5,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SignalResult) Reset() {
 	*x = SignalResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10477,7 +10761,7 @@ func (x *SignalResult) String() string {
 func (*SignalResult) ProtoMessage() {}
 
 func (x *SignalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10490,7 +10774,7 @@ func (x *SignalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalResult.ProtoReflect.Descriptor instead.
 func (*SignalResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SignalResult) GetStored() bool {
@@ -10514,6 +10798,20 @@ func (x *SignalResult) GetState() State {
 	return State_STATE_UNSPECIFIED
 }
 
+func (x *SignalResult) GetEarly() bool {
+	if x != nil {
+		return x.Early
+	}
+	return false
+}
+
+func (x *SignalResult) GetAwaited() string {
+	if x != nil {
+		return x.Awaited
+	}
+	return ""
+}
+
 type OutputResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Statuses      []*OutputStatus        `protobuf:"bytes,1,rep,name=statuses,proto3" json:"statuses,omitempty"`
@@ -10523,7 +10821,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10833,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10846,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -10571,7 +10869,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10583,7 +10881,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10596,7 +10894,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -10631,7 +10929,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10643,7 +10941,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10656,7 +10954,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -10688,7 +10986,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10700,7 +10998,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10713,7 +11011,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -10769,7 +11067,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10781,7 +11079,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10794,7 +11092,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -10855,7 +11153,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +11165,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[115]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +11178,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{115}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -10904,7 +11202,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10916,7 +11214,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[116]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10929,7 +11227,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{116}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -10969,7 +11267,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10981,7 +11279,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[117]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10994,7 +11292,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{117}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -11013,7 +11311,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11025,7 +11323,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[118]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11038,7 +11336,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{118}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -11057,7 +11355,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11367,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[119]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11380,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{119}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -11156,7 +11454,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11168,7 +11466,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[120]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11181,7 +11479,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{120}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Job) GetId() uint64 {
@@ -11512,7 +11810,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11524,7 +11822,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[121]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11537,7 +11835,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{121}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Queue) GetName() string {
@@ -11590,7 +11888,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11602,7 +11900,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[122]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11615,7 +11913,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{122}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -11863,7 +12161,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\xc7\x04\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\xe0\x05\n" +
 	"\x06Resume\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
 	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
@@ -11885,7 +12183,23 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06replay\x18\x0e \x01(\v2\x17.fairlane.log.v1.ReplayR\x06replay\x12\x1c\n" +
 	"\tfinishing\x18\x0f \x01(\bR\tfinishing\x129\n" +
 	"\n" +
-	"full_quota\x18\x14 \x01(\v2\x1a.fairlane.log.v1.FullQuotaR\tfullQuota\"\xd6\x01\n" +
+	"full_quota\x18\x14 \x01(\v2\x1a.fairlane.log.v1.FullQuotaR\tfullQuota\x120\n" +
+	"\x04live\x18\x15 \x01(\v2\x1c.fairlane.log.v1.LiveAttemptR\x04live\x12\x1f\n" +
+	"\vfailed_step\x18\x16 \x01(\tR\n" +
+	"failedStep\x12\x1d\n" +
+	"\n" +
+	"rewound_by\x18\x17 \x01(\x04R\trewoundBy\x12%\n" +
+	"\x0evalues_dropped\x18\x18 \x01(\bR\rvaluesDropped\"\xb6\x01\n" +
+	"\vLiveAttempt\x126\n" +
+	"\arunning\x18\x01 \x03(\v2\x1c.fairlane.log.v1.StartedStepR\arunning\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x124\n" +
+	"\x06raised\x18\x03 \x01(\v2\x1c.fairlane.log.v1.StartedStepR\x06raised\x12\x1d\n" +
+	"\n" +
+	"step_costs\x18\x04 \x01(\x03R\tstepCosts\"@\n" +
+	"\vStartedStep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x02 \x01(\x03R\tstartedMs\"\xd6\x01\n" +
 	"\x06Replay\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x04R\x04last\x12\x18\n" +
 	"\asettled\x18\x02 \x01(\x04R\asettled\x12\x18\n" +
@@ -11914,7 +12228,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\aattempt\x18\x04 \x01(\x05R\aattempt\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
-	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\x80\x04\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xb9\x04\n" +
 	"\x0fSaveCheckpoints\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
@@ -11931,8 +12245,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"check_path\x18\v \x01(\v2\x1a.fairlane.log.v1.CheckPathR\tcheckPath\x12\x17\n" +
 	"\abusy_ms\x18\f \x01(\x03R\x06busyMs\x121\n" +
-	"\x05steps\x18\r \x01(\v2\x1b.fairlane.log.v1.StepCountsR\x05stepsB\a\n" +
-	"\x05_cost\"T\n" +
+	"\x05steps\x18\r \x01(\v2\x1b.fairlane.log.v1.StepCountsR\x05steps\x127\n" +
+	"\arunning\x18\x0e \x01(\v2\x1d.fairlane.log.v1.RunningStepsR\arunningB\a\n" +
+	"\x05_cost\"B\n" +
+	"\fRunningSteps\x122\n" +
+	"\x05steps\x18\x01 \x03(\v2\x1c.fairlane.log.v1.RunningStepR\x05steps\"B\n" +
+	"\vRunningStep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vduration_ms\x18\x02 \x01(\x03R\n" +
+	"durationMs\"T\n" +
 	"\n" +
 	"StepCounts\x12\x12\n" +
 	"\x04paid\x18\x01 \x01(\rR\x04paid\x12\x18\n" +
@@ -12077,12 +12398,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\x1a\n" +
 	"\x06Cancel\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\x04R\x03job\"{\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\"\x98\x01\n" +
 	"\x05Retry\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
 	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\x12\x16\n" +
 	"\x06repair\x18\x03 \x01(\bR\x06repair\x12\x14\n" +
-	"\x05fresh\x18\x04 \x01(\bR\x05fresh\"6\n" +
+	"\x05fresh\x18\x04 \x01(\bR\x05fresh\x12\x1b\n" +
+	"\tfrom_step\x18\x05 \x01(\tR\bfromStep\"6\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
 	"\ais_json\x18\x02 \x01(\bR\x06isJson\"\xad\x01\n" +
@@ -12114,7 +12436,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x12\x16\n" +
 	"\x06repair\x18\x02 \x01(\bR\x06repair\x12\x14\n" +
 	"\x05named\x18\x03 \x01(\bR\x05named\x12\x14\n" +
-	"\x05fresh\x18\x04 \x01(\bR\x05fresh\"\xf6\a\n" +
+	"\x05fresh\x18\x04 \x01(\bR\x05fresh\"\xba\b\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -12134,7 +12456,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x14max_attempts_ceiling\x18\r \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
 	"\x10priority_ceiling\x18\x0e \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
 	"\x10affinity_wait_ms\x18\x0f \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01\x12'\n" +
-	"\rcold_start_ms\x18\x10 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01B\a\n" +
+	"\rcold_start_ms\x18\x10 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01\x12-\n" +
+	"\x10keep_step_values\x18\x14 \x01(\bH\x0fR\x0ekeepStepValues\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -12150,7 +12473,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
 	"\x11_affinity_wait_msB\x10\n" +
-	"\x0e_cold_start_ms\";\n" +
+	"\x0e_cold_start_msB\x13\n" +
+	"\x11_keep_step_values\";\n" +
 	"\x04Rate\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\"\xfb\x01\n" +
@@ -12527,11 +12851,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x03 \x01(\x04R\n" +
-	"unfinished\"f\n" +
+	"unfinished\"\x96\x01\n" +
 	"\fSignalResult\x12\x16\n" +
 	"\x06stored\x18\x01 \x01(\bR\x06stored\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12,\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\"I\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x12\x14\n" +
+	"\x05early\x18\x04 \x01(\bR\x05early\x12\x18\n" +
+	"\aawaited\x18\x05 \x01(\tR\aawaited\"I\n" +
 	"\fOutputResult\x129\n" +
 	"\bstatuses\x18\x01 \x03(\v2\x1d.fairlane.log.v1.OutputStatusR\bstatuses\"\x8a\x01\n" +
 	"\fOutputStatus\x124\n" +
@@ -12784,7 +13110,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
@@ -12816,117 +13142,121 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Prerequisites)(nil),    // 27: fairlane.log.v1.Prerequisites
 	(*Lineage)(nil),          // 28: fairlane.log.v1.Lineage
 	(*Resume)(nil),           // 29: fairlane.log.v1.Resume
-	(*Replay)(nil),           // 30: fairlane.log.v1.Replay
-	(*Suspension)(nil),       // 31: fairlane.log.v1.Suspension
-	(*FullQuota)(nil),        // 32: fairlane.log.v1.FullQuota
-	(*AttemptCost)(nil),      // 33: fairlane.log.v1.AttemptCost
-	(*SaveCheckpoints)(nil),  // 34: fairlane.log.v1.SaveCheckpoints
-	(*StepCounts)(nil),       // 35: fairlane.log.v1.StepCounts
-	(*StepGrant)(nil),        // 36: fairlane.log.v1.StepGrant
-	(*NewWait)(nil),          // 37: fairlane.log.v1.NewWait
-	(*ForgetErrors)(nil),     // 38: fairlane.log.v1.ForgetErrors
-	(*CheckPath)(nil),        // 39: fairlane.log.v1.CheckPath
-	(*WaitStatus)(nil),       // 40: fairlane.log.v1.WaitStatus
-	(*NewCheckpoint)(nil),    // 41: fairlane.log.v1.NewCheckpoint
-	(*EnqueueChildren)(nil),  // 42: fairlane.log.v1.EnqueueChildren
-	(*NewChild)(nil),         // 43: fairlane.log.v1.NewChild
-	(*SignalJob)(nil),        // 44: fairlane.log.v1.SignalJob
-	(*Suspend)(nil),          // 45: fairlane.log.v1.Suspend
-	(*SealBatch)(nil),        // 46: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 47: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 48: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 49: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 50: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 51: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 52: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 53: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 54: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 55: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 56: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 57: fairlane.log.v1.Progress
-	(*Success)(nil),          // 58: fairlane.log.v1.Success
-	(*Failure)(nil),          // 59: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 60: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 61: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 62: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 63: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 64: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 65: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 66: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 67: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 68: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 69: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 70: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 71: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 72: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 73: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 74: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 75: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 76: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 77: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 78: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 79: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 80: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 81: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 82: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 83: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 84: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 85: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 86: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 87: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 88: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 89: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 90: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 91: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 92: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 93: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 94: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 95: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 96: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 97: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 98: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 99: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 100: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 101: fairlane.log.v1.Fire
-	(*Due)(nil),              // 102: fairlane.log.v1.Due
-	(*Secret)(nil),           // 103: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 104: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 105: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 106: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 107: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 108: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 109: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 110: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 111: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 112: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 113: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 114: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 115: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 116: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 117: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 118: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 119: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 120: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 121: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 122: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 123: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 124: fairlane.log.v1.RetryResult
-	(*SaveResult)(nil),       // 125: fairlane.log.v1.SaveResult
-	(*ChildrenResult)(nil),   // 126: fairlane.log.v1.ChildrenResult
-	(*SignalResult)(nil),     // 127: fairlane.log.v1.SignalResult
-	(*OutputResult)(nil),     // 128: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 129: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 130: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 131: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 132: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 133: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 134: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 135: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 136: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 137: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 138: fairlane.log.v1.Job
-	(*Queue)(nil),            // 139: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 140: fairlane.log.v1.Counts
+	(*LiveAttempt)(nil),      // 30: fairlane.log.v1.LiveAttempt
+	(*StartedStep)(nil),      // 31: fairlane.log.v1.StartedStep
+	(*Replay)(nil),           // 32: fairlane.log.v1.Replay
+	(*Suspension)(nil),       // 33: fairlane.log.v1.Suspension
+	(*FullQuota)(nil),        // 34: fairlane.log.v1.FullQuota
+	(*AttemptCost)(nil),      // 35: fairlane.log.v1.AttemptCost
+	(*SaveCheckpoints)(nil),  // 36: fairlane.log.v1.SaveCheckpoints
+	(*RunningSteps)(nil),     // 37: fairlane.log.v1.RunningSteps
+	(*RunningStep)(nil),      // 38: fairlane.log.v1.RunningStep
+	(*StepCounts)(nil),       // 39: fairlane.log.v1.StepCounts
+	(*StepGrant)(nil),        // 40: fairlane.log.v1.StepGrant
+	(*NewWait)(nil),          // 41: fairlane.log.v1.NewWait
+	(*ForgetErrors)(nil),     // 42: fairlane.log.v1.ForgetErrors
+	(*CheckPath)(nil),        // 43: fairlane.log.v1.CheckPath
+	(*WaitStatus)(nil),       // 44: fairlane.log.v1.WaitStatus
+	(*NewCheckpoint)(nil),    // 45: fairlane.log.v1.NewCheckpoint
+	(*EnqueueChildren)(nil),  // 46: fairlane.log.v1.EnqueueChildren
+	(*NewChild)(nil),         // 47: fairlane.log.v1.NewChild
+	(*SignalJob)(nil),        // 48: fairlane.log.v1.SignalJob
+	(*Suspend)(nil),          // 49: fairlane.log.v1.Suspend
+	(*SealBatch)(nil),        // 50: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 51: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 52: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 53: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 54: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 55: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 56: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 57: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 58: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 59: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 60: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 61: fairlane.log.v1.Progress
+	(*Success)(nil),          // 62: fairlane.log.v1.Success
+	(*Failure)(nil),          // 63: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 64: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 65: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 66: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 67: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 68: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 69: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 70: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 71: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 72: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 73: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 74: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 75: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 76: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 77: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 78: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 79: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 80: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 81: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 82: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 83: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 84: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 85: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 86: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 87: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 88: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 89: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 90: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 91: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 92: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 93: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 94: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 95: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 96: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 97: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 98: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 99: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 100: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 101: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 102: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 103: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 104: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 105: fairlane.log.v1.Fire
+	(*Due)(nil),              // 106: fairlane.log.v1.Due
+	(*Secret)(nil),           // 107: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 108: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 109: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 110: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 111: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 112: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 113: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 114: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 115: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 116: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 117: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 118: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 119: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 120: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 121: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 122: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 123: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 124: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 125: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 126: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 127: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 128: fairlane.log.v1.RetryResult
+	(*SaveResult)(nil),       // 129: fairlane.log.v1.SaveResult
+	(*ChildrenResult)(nil),   // 130: fairlane.log.v1.ChildrenResult
+	(*SignalResult)(nil),     // 131: fairlane.log.v1.SignalResult
+	(*OutputResult)(nil),     // 132: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 133: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 134: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 135: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 136: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 137: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 138: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 139: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 140: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 141: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 142: fairlane.log.v1.Job
+	(*Queue)(nil),            // 143: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 144: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	19,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -12935,185 +13265,190 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	23,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	24,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	25,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	50,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	51,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	52,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	53,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	62,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	63,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	64,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	85,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	86,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	88,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	89,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	111, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	55,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	71,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	72,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	95,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	96,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	97,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	98,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	99,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	100, // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	101, // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	90,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	91,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	92,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	106, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	107, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	108, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	110, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	83,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	79,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	80,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	81,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	82,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	67,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	68,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	69,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	70,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	46,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
-	34,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
-	42,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
-	44,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
+	54,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	55,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	56,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	57,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	66,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	67,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	68,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	89,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	90,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	92,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	93,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	115, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	59,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	75,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	76,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	99,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	100, // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	101, // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	102, // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	103, // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	104, // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	105, // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	94,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	95,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	96,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	110, // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	111, // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	112, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	114, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	87,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	83,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	84,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	85,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	86,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	71,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	72,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	73,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	74,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	50,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	36,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
+	46,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
+	48,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
 	21,  // 48: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 49: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	1,   // 50: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
 	2,   // 51: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
 	15,  // 52: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
 	27,  // 53: fairlane.log.v1.Resume.children:type_name -> fairlane.log.v1.Prerequisites
-	31,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
-	33,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
-	30,  // 56: fairlane.log.v1.Resume.replay:type_name -> fairlane.log.v1.Replay
-	32,  // 57: fairlane.log.v1.Resume.full_quota:type_name -> fairlane.log.v1.FullQuota
-	32,  // 58: fairlane.log.v1.Suspension.quota:type_name -> fairlane.log.v1.FullQuota
-	41,  // 59: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
-	37,  // 60: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
-	38,  // 61: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
-	39,  // 62: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
-	35,  // 63: fairlane.log.v1.SaveCheckpoints.steps:type_name -> fairlane.log.v1.StepCounts
-	3,   // 64: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
-	43,  // 65: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
-	48,  // 66: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
-	26,  // 67: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	47,  // 68: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	49,  // 69: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	48,  // 70: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	58,  // 71: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	59,  // 72: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	60,  // 73: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	45,  // 74: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
-	61,  // 75: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	54,  // 76: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	56,  // 77: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	57,  // 78: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	65,  // 79: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	66,  // 80: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	66,  // 81: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	4,   // 82: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	26,  // 83: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	74,  // 84: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	74,  // 85: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	5,   // 86: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	75,  // 87: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	76,  // 88: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	77,  // 89: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	78,  // 90: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	78,  // 91: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	78,  // 92: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	78,  // 93: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	84,  // 94: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	73,  // 95: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	4,   // 96: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	26,  // 97: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	9,   // 98: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	87,  // 99: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	9,   // 100: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	6,   // 101: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	7,   // 102: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	48,  // 103: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	93,  // 104: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	94,  // 105: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	94,  // 106: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	102, // 107: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	8,   // 108: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	103, // 109: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	105, // 110: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	104, // 111: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	103, // 112: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	109, // 113: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	114, // 114: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	113, // 115: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	115, // 116: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	116, // 117: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	118, // 118: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	119, // 119: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	120, // 120: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	121, // 121: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	122, // 122: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	124, // 123: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	135, // 124: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	136, // 125: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	137, // 126: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	128, // 127: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	130, // 128: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	132, // 129: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	133, // 130: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	134, // 131: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	84,  // 132: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	77,  // 133: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	123, // 134: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	125, // 135: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
-	126, // 136: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
-	127, // 137: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
-	10,  // 138: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	114, // 139: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	21,  // 140: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	117, // 141: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	113, // 142: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	113, // 143: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 144: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	138, // 145: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	12,  // 146: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	113, // 147: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 148: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	118, // 149: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	12,  // 150: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	15,  // 151: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	15,  // 152: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	40,  // 153: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
-	36,  // 154: fairlane.log.v1.SaveResult.grant:type_name -> fairlane.log.v1.StepGrant
-	113, // 155: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
-	15,  // 156: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
-	129, // 157: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	12,  // 158: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	113, // 159: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	131, // 160: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	15,  // 161: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	113, // 162: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	13,  // 163: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	14,  // 164: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	104, // 165: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	139, // 166: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	87,  // 167: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	15,  // 168: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	47,  // 169: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	26,  // 170: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	57,  // 171: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	17,  // 172: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	16,  // 173: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	49,  // 174: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	27,  // 175: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	28,  // 176: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
-	29,  // 177: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
-	73,  // 178: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	140, // 179: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	180, // [180:180] is the sub-list for method output_type
-	180, // [180:180] is the sub-list for method input_type
-	180, // [180:180] is the sub-list for extension type_name
-	180, // [180:180] is the sub-list for extension extendee
-	0,   // [0:180] is the sub-list for field type_name
+	33,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
+	35,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
+	32,  // 56: fairlane.log.v1.Resume.replay:type_name -> fairlane.log.v1.Replay
+	34,  // 57: fairlane.log.v1.Resume.full_quota:type_name -> fairlane.log.v1.FullQuota
+	30,  // 58: fairlane.log.v1.Resume.live:type_name -> fairlane.log.v1.LiveAttempt
+	31,  // 59: fairlane.log.v1.LiveAttempt.running:type_name -> fairlane.log.v1.StartedStep
+	31,  // 60: fairlane.log.v1.LiveAttempt.raised:type_name -> fairlane.log.v1.StartedStep
+	34,  // 61: fairlane.log.v1.Suspension.quota:type_name -> fairlane.log.v1.FullQuota
+	45,  // 62: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
+	41,  // 63: fairlane.log.v1.SaveCheckpoints.waits:type_name -> fairlane.log.v1.NewWait
+	42,  // 64: fairlane.log.v1.SaveCheckpoints.forget:type_name -> fairlane.log.v1.ForgetErrors
+	43,  // 65: fairlane.log.v1.SaveCheckpoints.check_path:type_name -> fairlane.log.v1.CheckPath
+	39,  // 66: fairlane.log.v1.SaveCheckpoints.steps:type_name -> fairlane.log.v1.StepCounts
+	37,  // 67: fairlane.log.v1.SaveCheckpoints.running:type_name -> fairlane.log.v1.RunningSteps
+	38,  // 68: fairlane.log.v1.RunningSteps.steps:type_name -> fairlane.log.v1.RunningStep
+	3,   // 69: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
+	47,  // 70: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
+	52,  // 71: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
+	26,  // 72: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	51,  // 73: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	53,  // 74: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	52,  // 75: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	62,  // 76: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	63,  // 77: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	64,  // 78: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	49,  // 79: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
+	65,  // 80: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	58,  // 81: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	60,  // 82: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	61,  // 83: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	69,  // 84: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	70,  // 85: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	70,  // 86: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	4,   // 87: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	26,  // 88: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	78,  // 89: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	78,  // 90: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	5,   // 91: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	79,  // 92: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	80,  // 93: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	81,  // 94: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	82,  // 95: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	82,  // 96: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	82,  // 97: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	82,  // 98: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	88,  // 99: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	77,  // 100: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	4,   // 101: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	26,  // 102: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	9,   // 103: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	91,  // 104: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	9,   // 105: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	6,   // 106: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	7,   // 107: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	52,  // 108: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	97,  // 109: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	98,  // 110: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	98,  // 111: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	106, // 112: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	8,   // 113: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	107, // 114: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	109, // 115: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	108, // 116: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	107, // 117: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	113, // 118: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	118, // 119: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	117, // 120: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	119, // 121: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	120, // 122: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	122, // 123: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	123, // 124: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	124, // 125: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	125, // 126: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	126, // 127: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	128, // 128: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	139, // 129: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	140, // 130: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	141, // 131: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	132, // 132: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	134, // 133: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	136, // 134: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	137, // 135: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	138, // 136: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	88,  // 137: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	81,  // 138: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	127, // 139: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	129, // 140: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
+	130, // 141: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
+	131, // 142: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
+	10,  // 143: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	118, // 144: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	21,  // 145: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	121, // 146: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	117, // 147: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	117, // 148: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 149: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	142, // 150: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	12,  // 151: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	117, // 152: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 153: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	122, // 154: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	12,  // 155: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	15,  // 156: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	15,  // 157: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	44,  // 158: fairlane.log.v1.SaveResult.waits:type_name -> fairlane.log.v1.WaitStatus
+	40,  // 159: fairlane.log.v1.SaveResult.grant:type_name -> fairlane.log.v1.StepGrant
+	117, // 160: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 161: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
+	133, // 162: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	12,  // 163: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	117, // 164: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	135, // 165: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	15,  // 166: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	117, // 167: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	13,  // 168: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	14,  // 169: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	108, // 170: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	143, // 171: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	91,  // 172: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	15,  // 173: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	51,  // 174: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	26,  // 175: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	61,  // 176: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	17,  // 177: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	16,  // 178: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	53,  // 179: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	27,  // 180: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	28,  // 181: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	29,  // 182: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
+	77,  // 183: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	144, // 184: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	185, // [185:185] is the sub-list for method output_type
+	185, // [185:185] is the sub-list for method input_type
+	185, // [185:185] is the sub-list for extension type_name
+	185, // [185:185] is the sub-list for extension extendee
+	0,   // [0:185] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -13170,26 +13505,26 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_SignalJob)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[16].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[35].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[18].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 		(*Finish_Suspend)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[48].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[45].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[52].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[55].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[57].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[66].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[67].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[69].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[75].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[94].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[61].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[63].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[70].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[71].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[73].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[79].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[98].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -13219,7 +13554,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      18,
-			NumMessages:   123,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

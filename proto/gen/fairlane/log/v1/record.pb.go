@@ -459,21 +459,24 @@ const (
 	VisitKind_VISIT_KIND_RELEASE_MEMBERS  VisitKind = 7
 	VisitKind_VISIT_KIND_REVIEW_CHILDREN  VisitKind = 8
 	VisitKind_VISIT_KIND_DROP_CHECKPOINTS VisitKind = 9
+	// Since rules 10.
+	VisitKind_VISIT_KIND_DROP_VALUES VisitKind = 10
 )
 
 // Enum value maps for VisitKind.
 var (
 	VisitKind_name = map[int32]string{
-		0: "VISIT_KIND_UNSPECIFIED",
-		1: "VISIT_KIND_ANNOUNCE",
-		2: "VISIT_KIND_RELEASE",
-		3: "VISIT_KIND_CANCEL",
-		4: "VISIT_KIND_NEEDS",
-		5: "VISIT_KIND_DEPENDENTS",
-		6: "VISIT_KIND_CONCLUDE",
-		7: "VISIT_KIND_RELEASE_MEMBERS",
-		8: "VISIT_KIND_REVIEW_CHILDREN",
-		9: "VISIT_KIND_DROP_CHECKPOINTS",
+		0:  "VISIT_KIND_UNSPECIFIED",
+		1:  "VISIT_KIND_ANNOUNCE",
+		2:  "VISIT_KIND_RELEASE",
+		3:  "VISIT_KIND_CANCEL",
+		4:  "VISIT_KIND_NEEDS",
+		5:  "VISIT_KIND_DEPENDENTS",
+		6:  "VISIT_KIND_CONCLUDE",
+		7:  "VISIT_KIND_RELEASE_MEMBERS",
+		8:  "VISIT_KIND_REVIEW_CHILDREN",
+		9:  "VISIT_KIND_DROP_CHECKPOINTS",
+		10: "VISIT_KIND_DROP_VALUES",
 	}
 	VisitKind_value = map[string]int32{
 		"VISIT_KIND_UNSPECIFIED":      0,
@@ -486,6 +489,7 @@ var (
 		"VISIT_KIND_RELEASE_MEMBERS":  7,
 		"VISIT_KIND_REVIEW_CHILDREN":  8,
 		"VISIT_KIND_DROP_CHECKPOINTS": 9,
+		"VISIT_KIND_DROP_VALUES":      10,
 	}
 )
 
@@ -2417,9 +2421,12 @@ type Step struct {
 	RequestedPriority *int32 `protobuf:"varint,11,opt,name=requested_priority,json=requestedPriority,proto3,oneof" json:"requested_priority,omitempty"`
 	InsertFront       bool   `protobuf:"varint,12,opt,name=insert_front,json=insertFront,proto3" json:"insert_front,omitempty"`
 	// reason of STEP_KIND_RETRY_REFUSED.
-	Reason        Reason `protobuf:"varint,13,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Reason Reason `protobuf:"varint,13,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
+	// failed_step is the job's step in which the attempt ended unsuccessfully. Since rules 10.
+	FailedStep          string `protobuf:"bytes,14,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	FailedStepStartedMs int64  `protobuf:"varint,15,opt,name=failed_step_started_ms,json=failedStepStartedMs,proto3" json:"failed_step_started_ms,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
@@ -2541,6 +2548,20 @@ func (x *Step) GetReason() Reason {
 		return x.Reason
 	}
 	return Reason_REASON_UNSPECIFIED
+}
+
+func (x *Step) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
+}
+
+func (x *Step) GetFailedStepStartedMs() int64 {
+	if x != nil {
+		return x.FailedStepStartedMs
+	}
+	return 0
 }
 
 // DecisionRecord says why a claim got its job. The last 16,384 claims have one. Since rules 2.
@@ -5120,7 +5141,8 @@ type CheckpointRecord struct {
 	// value is the kind of a child.
 	Value   []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
 	SavedMs int64  `protobuf:"varint,5,opt,name=saved_ms,json=savedMs,proto3" json:"saved_ms,omitempty"`
-	// job and attempt saved it. sequence orders the saves of that attempt.
+	// job and attempt saved it. sequence orders the saves of that attempt. Since rules 10, it is the order of
+	// a signal's arrival, or the job's latest order when a child was enqueued.
 	Job        uint64 `protobuf:"varint,6,opt,name=job,proto3" json:"job,omitempty"`
 	Attempt    int32  `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Sequence   uint64 `protobuf:"varint,8,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -5150,6 +5172,7 @@ type CheckpointRecord struct {
 	Failed   bool     `protobuf:"varint,24,opt,name=failed,proto3" json:"failed,omitempty"`
 	// hold_ms is as in the API's WaitStatus.
 	HoldMs        int64 `protobuf:"varint,25,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`
+	Cost          int64 `protobuf:"varint,26,opt,name=cost,proto3" json:"cost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5355,6 +5378,13 @@ func (x *CheckpointRecord) GetFailed() bool {
 func (x *CheckpointRecord) GetHoldMs() int64 {
 	if x != nil {
 		return x.HoldMs
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetCost() int64 {
+	if x != nil {
+		return x.Cost
 	}
 	return 0
 }
@@ -5585,7 +5615,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x03 \x01(\tR\x02by\"N\n" +
 	"\x05Steps\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.fairlane.log.v1.StepR\x05steps\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xa2\x03\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\"\xf8\x03\n" +
 	"\x04Step\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.StepKindR\x04kind\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -5600,7 +5630,10 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	" \x01(\x05R\bpriority\x122\n" +
 	"\x12requested_priority\x18\v \x01(\x05H\x00R\x11requestedPriority\x88\x01\x01\x12!\n" +
 	"\finsert_front\x18\f \x01(\bR\vinsertFront\x12/\n" +
-	"\x06reason\x18\r \x01(\x0e2\x17.fairlane.log.v1.ReasonR\x06reasonB\x15\n" +
+	"\x06reason\x18\r \x01(\x0e2\x17.fairlane.log.v1.ReasonR\x06reason\x12\x1f\n" +
+	"\vfailed_step\x18\x0e \x01(\tR\n" +
+	"failedStep\x123\n" +
+	"\x16failed_step_started_ms\x18\x0f \x01(\x03R\x13failedStepStartedMsB\x15\n" +
 	"\x13_requested_priority\"\x88\x05\n" +
 	"\x0eDecisionRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
@@ -5862,7 +5895,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vrefused_job\x18\x03 \x01(\x04R\n" +
 	"refusedJob\x122\n" +
-	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\x98\x05\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xac\x05\n" +
 	"\x10CheckpointRecord\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x123\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
@@ -5890,7 +5923,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x06due_ms\x18\x16 \x01(\x03R\x05dueMs\x12\x1a\n" +
 	"\bchildren\x18\x17 \x03(\x04R\bchildren\x12\x16\n" +
 	"\x06failed\x18\x18 \x01(\bR\x06failed\x12\x17\n" +
-	"\ahold_ms\x18\x19 \x01(\x03R\x06holdMs\"=\n" +
+	"\ahold_ms\x18\x19 \x01(\x03R\x06holdMs\x12\x12\n" +
+	"\x04cost\x18\x1a \x01(\x03R\x04cost\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\t\n" +
@@ -5973,7 +6007,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x12TICK_REASON_EDITED\x10\v\x12\x1c\n" +
 	"\x18TICK_REASON_MIN_INTERVAL\x10\f\x12\x17\n" +
 	"\x13TICK_REASON_REFUSED\x10\r\x12\x15\n" +
-	"\x11TICK_REASON_NEWER\x10\x0e*\x9a\x02\n" +
+	"\x11TICK_REASON_NEWER\x10\x0e*\xb6\x02\n" +
 	"\tVisitKind\x12\x1a\n" +
 	"\x16VISIT_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VISIT_KIND_ANNOUNCE\x10\x01\x12\x16\n" +
@@ -5984,7 +6018,9 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x13VISIT_KIND_CONCLUDE\x10\x06\x12\x1e\n" +
 	"\x1aVISIT_KIND_RELEASE_MEMBERS\x10\a\x12\x1e\n" +
 	"\x1aVISIT_KIND_REVIEW_CHILDREN\x10\b\x12\x1f\n" +
-	"\x1bVISIT_KIND_DROP_CHECKPOINTS\x10\t*a\n" +
+	"\x1bVISIT_KIND_DROP_CHECKPOINTS\x10\t\x12\x1a\n" +
+	"\x16VISIT_KIND_DROP_VALUES\x10\n" +
+	"*a\n" +
 	"\n" +
 	"RetryScope\x12\x1b\n" +
 	"\x17RETRY_SCOPE_UNSPECIFIED\x10\x00\x12!\n" +
