@@ -22,8 +22,8 @@ const (
 	CheckpointSignal = fairlanev1.CheckpointType_CHECKPOINT_TYPE_SIGNAL
 )
 
-// Checkpoints yields a job's checkpoints by type and name, with their values. A job that has
-// succeeded has none.
+// Checkpoints yields a job's checkpoints by type and name, with their values. Those of a job that has
+// succeeded have ValueDropped instead of a value, unless its queue keeps step values.
 //
 // If a request fails, the last element carries the error. If the [Codec] or the [Store] fails for one
 // value, its checkpoint comes with the error, and the iteration can continue.
@@ -32,12 +32,12 @@ func (c *Client) Checkpoints(ctx context.Context, id JobID) iter.Seq2[*Checkpoin
 		if err := c.requireRepair(ctx, "listing checkpoints"); err != nil {
 			return nil, "", err
 		}
-		res, err := read(ctx, c, attemptLimit, (*node).ListCheckpoints, &fairlanev1.ListCheckpointsRequest{Id: uint64(id), Values: true, After: after, Limit: maxListed})
+		res, err := read(ctx, c, attemptLimit, (*node).ListCheckpoints, &fairlanev1.ListCheckpointsRequest{Id: uint64(id), Values: true, Kept: true, After: after, Limit: maxListed})
 		return res.GetCheckpoints(), res.GetNextAfter(), err
 	}, func(next, after string) bool { return next != after })
 	return func(yield func(*Checkpoint, error) bool) {
 		for checkpoint, err := range stored {
-			if err == nil {
+			if err == nil && !checkpoint.GetValueDropped() {
 				var value []byte
 				if value, _, err = c.open(ctx, fmt.Sprintf("checkpoint %q of job %d", checkpoint.GetName(), id), checkpoint.GetValue()); err == nil {
 					checkpoint.Value = value

@@ -31,9 +31,11 @@ type Client struct {
 	streams *streams
 	current atomic.Bool // the cluster is known to support the options of this release
 	repairs atomic.Bool // it is known to support repairs, callbacks and chains
-	shared  *Producer   // of Enqueue; nil: each job has a call of its own
-	outages outages
-	waits   sharedWaits
+	// timeline is true once it is known to support retries from a step.
+	timeline atomic.Bool
+	shared   *Producer // of Enqueue; nil: each job has a call of its own
+	outages  outages
+	waits    sharedWaits
 
 	enqueueLayers []layer[[]*OutgoingJob]
 	handlerLayers []layer[JobMeta]

@@ -24,6 +24,9 @@ func (c *Client) checkSupported(ctx context.Context, m proto.Message) error {
 
 // checkQueueSettings is checkSupported for the settings of a queue.
 func (c *Client) checkQueueSettings(ctx context.Context, s *fairlanev1.QueueSettings) error {
+	if name := compat.TimelineSetting(s); name != "" {
+		return c.requireTimeline(ctx, name)
+	}
 	drops, err := compat.DropsColdStart(ctx, s, func() (*fairlanev1.StatusResponse, error) {
 		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
 	})
@@ -74,6 +77,20 @@ func (c *Client) requireRepair(ctx context.Context, feature string) error {
 		return err
 	}
 	return repairTooOld(feature)
+}
+
+// requireTimeline is requireCurrent for a feature of format version 10.
+func (c *Client) requireTimeline(ctx context.Context, feature string) error {
+	if c.timeline.Load() {
+		return nil
+	}
+	ok, err := compat.SupportsTimeline(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
+	})
+	if c.timeline.Store(ok); ok || err != nil {
+		return err
+	}
+	return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.TimelineTooOld(feature), Metadata: map[string]string{"code": "FL1109"}}
 }
 
 func repairTooOld(feature string) error {

@@ -104,9 +104,10 @@ func (c *Client) Cancel(ctx context.Context, id JobID) (bool, error) {
 // Retry enqueues a failed, timed-out or cancelled job again, as a new job that links to the
 // original. In a chain or batch, the new job takes the original's place, and retrying again returns
 // it with [Handle.Deduplicated] set; see docs/features/repair.md#retry-in-place. [Client.Repair] also retries
-// the jobs that the failure cancelled.
+// the jobs that the failure cancelled. It logs a warning if the job was retried before, or runs
+// without a prerequisite that did not succeed.
 func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
-	return c.retry(ctx, id, false)
+	return c.retry(ctx, id, false, "")
 }
 
 // RetryFresh is like [Client.Retry], but the new job starts without the checkpoints, and unfinished
@@ -115,16 +116,17 @@ func (c *Client) RetryFresh(ctx context.Context, id JobID) (*Handle, error) {
 	if err := c.requireRepair(ctx, "a fresh retry"); err != nil {
 		return nil, err
 	}
-	return c.retry(ctx, id, true)
+	return c.retry(ctx, id, true, "")
 }
 
-func (c *Client) retry(ctx context.Context, id JobID, fresh bool) (*Handle, error) {
+func (c *Client) retry(ctx context.Context, id JobID, fresh bool, from string) (*Handle, error) {
 	res, err := numbered(ctx, c, false, (*node).Retry, func(r *fairlanev1.Repeat) *fairlanev1.RetryRequest {
-		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r, Fresh: fresh}
+		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r, Fresh: fresh, FromStep: from}
 	})
 	if err != nil {
 		return nil, err
 	}
+	c.warnOf(ctx, res.GetWarnings()...)
 	c.renewObjects(ctx, JobID(res.GetId()))
 	return &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), client: c}, nil
 }

@@ -81,6 +81,9 @@ func (c *Client) changeMany(ctx context.Context, f JobFilter, send func(context.
 			return changed, err
 		}
 		changed += int(res.GetChanged())
+		if r, ok := res.(*fairlanev1.RetryManyResponse); ok {
+			c.warnOf(ctx, r.GetWarnings()...)
+		}
 		if r, ok := res.(interface{ GetRefused() *fairlanev1.ErrorBody }); ok {
 			err = fromBody(r.GetRefused())
 			refused = cmp.Or(refused, err)

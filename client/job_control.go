@@ -98,6 +98,7 @@ func (c *Client) RetryWith(ctx context.Context, id JobID, args any) (*Handle, er
 	if err != nil {
 		return nil, err
 	}
+	c.warnOf(ctx, res.GetWarnings()...)
 	return c.Job(JobID(res.GetId())), nil
 }
 

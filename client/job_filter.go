@@ -125,6 +125,21 @@ func (f JobFilter) Parent(id JobID) JobFilter {
 	return f.with("parent", id == 0, func(m *fairlanev1.JobFilter) { m.Parent = uint64(id) })
 }
 
+// Suspended selects the jobs that wait for their children, a signal or a sleep.
+func (f JobFilter) Suspended() JobFilter {
+	return f.with("suspended", false, func(m *fairlanev1.JobFilter) { m.Suspended = true })
+}
+
+// Signal selects the suspended jobs that wait for the signal with this name.
+func (f JobFilter) Signal(name string) JobFilter {
+	return f.with("signal", name == "", func(m *fairlanev1.JobFilter) { m.Signal = name })
+}
+
+// NotRetried selects the jobs that have no manual retry. With States, it selects the open failures.
+func (f JobFilter) NotRetried() JobFilter {
+	return f.with("not_retried", false, func(m *fairlanev1.JobFilter) { m.NotRetried = true })
+}
+
 func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	if err := cmp.Or(f.err, checkEncodes("filter", f.filter)); err != nil {
 		return err
@@ -137,6 +152,9 @@ func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	}
 	if rejects {
 		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld, Metadata: map[string]string{"code": "FL1109"}}
+	}
+	if name := compat.TimelineFilter(f.filter); name != "" {
+		return c.requireTimeline(ctx, name)
 	}
 	if f.filter.GetParent() != 0 {
 		return c.requireRepair(ctx, "the filter parent")

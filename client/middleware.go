@@ -28,6 +28,24 @@ type Middleware struct {
 	Handler func(ctx context.Context, job JobMeta, next func(context.Context) error) error
 }
 
+// StepMiddleware wraps the function of each [Step] that runs, and not one whose outcome is replayed. It
+// must call next once. A [Middleware.Handler] applies it to an attempt:
+//
+//	return next(fairlane.WithStepMiddleware(ctx, logStep))
+type StepMiddleware func(ctx context.Context, name string, next func(context.Context) error) error
+
+type stepMiddlewareKey struct{}
+
+// WithStepMiddleware returns a context whose steps run inside m, and inside the middleware that ctx has.
+func WithStepMiddleware(ctx context.Context, m StepMiddleware) context.Context {
+	return context.WithValue(ctx, stepMiddlewareKey{}, append(slices.Clip(stepLayers(ctx)), layer[string](m)))
+}
+
+func stepLayers(ctx context.Context) []layer[string] {
+	layers, _ := ctx.Value(stepMiddlewareKey{}).([]layer[string])
+	return layers
+}
+
 // WorkerMiddleware adds middleware for this worker's handlers. It runs inside the client's.
 func WorkerMiddleware(middleware ...Middleware) WorkerOption {
 	return func(c *workerConfig) { c.middleware = slices.Concat(c.middleware, layersOf(middleware, handlerLayer)) }

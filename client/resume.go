@@ -112,8 +112,10 @@ type resumption struct {
 	top           scope
 	tags          map[goroutine.Tag]*operation // nil for a goroutine outside steps
 	running       map[*operation]bool
-	preparing     int  // steps that are confirming the claim
-	ran           bool // a step's function has started
+	preparing     int        // steps that are confirming the claim
+	ran           bool       // a step's function has started
+	slow          []slowStep // oldest first
+	reportsSlow   bool       // a request has listed running steps
 	rewrites      rewrites
 	failures      map[savederror.Identity][]stepFailure
 	replayedError bool

@@ -39,6 +39,7 @@ func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRe
 	r.mu.Lock()
 	r.sequence++
 	req.Sequence, req.Replay, req.Steps = r.sequence, r.replay.Load(), r.grants.report()
+	req.Running = r.runningSteps()
 	if r.cost != nil {
 		req.Cost = r.cost.Load()
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -61,7 +62,7 @@ func (r *resumption) readSignal(ctx context.Context, name, what string, timeout 
 // Signal sends a signal to a job, before or while the job waits for it with [WaitForSignal]. The
 // value can be nil, and is encoded like arguments. stored is false if the job already has the signal,
 // which keeps its first value. It returns [ErrWrongState] if the job has finished or the wait has
-// timed out.
+// timed out. It logs a warning if the job waits for a signal with another name.
 func (c *Client) Signal(ctx context.Context, id JobID, name string, value any) (stored bool, err error) {
 	what := fmt.Sprintf("signal %q", name)
 	m, err := NewJob{Kind: "Signal", Args: value}.message() // the kind appears only in errors
@@ -86,6 +87,9 @@ func (c *Client) Signal(ctx context.Context, id JobID, name string, value any) (
 		}
 		return req
 	})
+	if c.warnOf(ctx, res.GetWarning()); res.GetEarly() && res.GetWarning() == "" { // programs send early signals on purpose, so this is not logged
+		notices.Send(ctx, fmt.Sprintf("Job %d is not waiting for the %s. It keeps the signal for a later wait.", res.GetId(), what))
+	}
 	return res.GetStored(), err
 }
 

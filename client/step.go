@@ -56,7 +56,7 @@ func Step[T any](ctx context.Context, job RunningJob, name string, f func(contex
 }
 
 // StepKey returns an idempotency key for the external call that the step with this name makes. It
-// is the same in every attempt, and in every manual retry that keeps the job's checkpoints. It differs
+// is the same in every attempt, and in every manual retry that keeps all of the job's checkpoints. It differs
 // between clusters.
 func (m JobMeta) StepKey(name string) string {
 	owner := cmp.Or(m.Origin, m.ID)
@@ -143,7 +143,8 @@ func (s stepCall) call(ctx context.Context, run func(context.Context) error) (ti
 		return 0, err
 	}
 	began := time.Now()
-	r.enter(ctx, s.op, func(ctx context.Context) { err = run(ctx) })
+	defer r.watchStep(slowStep{s.op, s.name, began})()
+	r.enter(ctx, s.op, func(ctx context.Context) { err = around(ctx, stepLayers(ctx), s.name, run) })
 	probeError(err)
 	return time.Since(began), cmp.Or(err, r.claim.cutError())
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -109,8 +110,25 @@ func (i *insight) followPrerequisites(a *WhyAnswer) {
 		causes, _ := i.causesOf(j, maxWhyCauses, maxWhyLooks)
 		for _, id := range causes {
 			a.NeedsRetry = append(a.NeedsRetry, JobID(id))
+			i.noteObstacle(a, id)
 		}
 	}
+}
+
+// noteObstacle notes what a repair needs in order to retry a cause.
+func (i *insight) noteObstacle(a *WhyAnswer, cause uint64) {
+	rec, stored := i.current(cause)
+	if !stored || isSuperseded(rec.Job) || rec.Job.RetriedAs != 0 || rec.Job.ValuesDropped {
+		a.Unrepairable = true
+		return
+	}
+	if i.obstacleOf(rec.Job, false) == nil {
+		return
+	}
+	if batch, ok := i.current(rec.Job.Limits.GetBatch()); ok && batch.Job.Prerequisites.GetCancelsMembers() && !slices.Contains(a.MustName, JobID(batch.Job.Id)) {
+		a.MustName = append(a.MustName, JobID(batch.Job.Id))
+	}
+	a.MustName = append(a.MustName, JobID(rec.Job.Id))
 }
 
 // blockerOf descends through unfinished prerequisites and children. It returns nil if j waits for no other job.

@@ -28,6 +28,10 @@ type WhyAnswer struct {
 	BlockedBy *logv1.Job
 	// NeedsRetry are some of the jobs, at any depth, that must be retried before a job that a prerequisite cancelled can run.
 	NeedsRetry []JobID
+	// MustName are those of them, or their batches, that a repair retries only if it names them. Unrepairable is true if
+	// no repair retries one of them, for example because it was deleted.
+	MustName     []JobID
+	Unrepairable bool
 	// LatestRetry is as Insight.LatestRetry returns it.
 	LatestRetry *logv1.Job
 }

@@ -266,16 +266,20 @@ const doneID = "done"
 
 // jobState serves GET /v1/jobs/{id}: the job in JSON, or each change of it as an event, until it has ended.
 func (s *server) jobState(w http.ResponseWriter, r *http.Request) {
-	request := &v1.WatchJobRequest{}
-	err := readQuery(r, "GET /v1/jobs/12", func(name, value string) error {
-		if name != "after" {
-			return noParameter(name, "after, or no parameter")
+	request, current := &v1.WatchJobRequest{}, false
+	err := readQuery(r, "GET /v1/jobs/12", func(name, value string) (err error) {
+		switch name {
+		case "after":
+			request.After = value
+		case "current":
+			current, err = queryBool(name, value)
+		default:
+			err = noParameter(name, "after, current, or no parameter")
 		}
-		request.After = value
-		return nil
+		return err
 	})
 	if err == nil {
-		request.Id, err = jobNumber("id", r.PathValue("id"))
+		request.Id, err = s.pathJob(r, current && request.GetAfter() != doneID)
 	}
 	if err == nil && !wantsEvents(r) {
 		s.plainJob(w, r, request.GetId())
@@ -325,24 +329,31 @@ func (s *server) plainJob(w http.ResponseWriter, r *http.Request, id uint64) {
 
 // jobOutput serves GET /v1/jobs/{id}/output: the bytes of the newest attempt, or the output as events.
 func (s *server) jobOutput(w http.ResponseWriter, r *http.Request) {
-	request, done := &v1.StreamOutputRequest{Follow: true}, false
+	request, done, current, positionJob := &v1.StreamOutputRequest{Follow: true}, false, false, ""
 	err := readQuery(r, "GET /v1/jobs/12/output?follow=false", func(name, value string) (err error) {
 		switch name {
 		case "after":
+			value, positionJob, _ = strings.Cut(value, "@")
 			if done = value == doneID; !done {
 				request.Attempt, request.Offset, err = outputPosition(value)
 			}
 		case "follow":
-			if request.Follow, err = strconv.ParseBool(value); err != nil {
-				err = rpcerr.New(rpcerr.InvalidArgument, "field", name, "value", strconv.Quote(value), "want", "specify true or false")
-			}
+			request.Follow, err = queryBool(name, value)
+		case "current":
+			current, err = queryBool(name, value)
 		default:
-			err = noParameter(name, "after or follow")
+			err = noParameter(name, "after, current or follow")
 		}
 		return err
 	})
 	if err == nil {
-		request.Id, err = jobNumber("id", r.PathValue("id"))
+		request.Id, err = s.pathJob(r, current && !done)
+	}
+	events := &sseOutput{}
+	if current { // a reader that reconnects may find a newer retry, to which its position does not apply
+		if events.job = "@" + number(request.GetId()); positionJob != "" && positionJob != number(request.GetId()) {
+			request.Attempt, request.Offset = 0, 0
+		}
 	}
 	if err == nil && done {
 		w.WriteHeader(http.StatusNoContent)
@@ -353,7 +364,7 @@ func (s *server) jobOutput(w http.ResponseWriter, r *http.Request) {
 	}
 	contentType, reader := plainText, outputWriter(&rawOutput{})
 	if wantsEvents(r) {
-		contentType, reader = eventStream, &sseOutput{attempt: request.GetAttempt()}
+		contentType, reader, events.attempt = eventStream, events, request.GetAttempt()
 	}
 	s.plainStream(w, r, err, contentType, func(stream *sseStream) error {
 		out := sink[v1.StreamOutputResponse]{send: func(m *v1.StreamOutputResponse) error {
@@ -395,6 +406,8 @@ type outputWriter interface {
 type sseOutput struct {
 	// attempt that the reader knows of.
 	attempt int32
+	// job ends each event ID, if the reader has asked for the current job.
+	job string
 	// held is the beginning of a letter whose other bytes are still to come.
 	held []byte
 }
@@ -403,7 +416,7 @@ func (o *sseOutput) text(m *v1.StreamOutputResponse) (string, error) {
 	var out strings.Builder
 	if m.GetAttempt() != 0 && m.GetAttempt() != o.attempt {
 		o.attempt, o.held = m.GetAttempt(), nil
-		fmt.Fprintf(&out, "id: %d.0\nevent: attempt\ndata: {\"attempt\":%d}\n\n", o.attempt, o.attempt)
+		fmt.Fprintf(&out, "id: %d.0%s\nevent: attempt\ndata: {\"attempt\":%d}\n\n", o.attempt, o.job, o.attempt)
 	}
 	data := slices.Concat(o.held, m.GetData())
 	o.held = nil
@@ -411,7 +424,7 @@ func (o *sseOutput) text(m *v1.StreamOutputResponse) (string, error) {
 		data, o.held = data[:whole:whole], data[whole:]
 	}
 	if len(data) > 0 || m.GetSkipped() > 0 {
-		fmt.Fprintf(&out, "id: %d.%d\nevent: output\ndata: ", o.attempt, m.GetOffset()+uint64(len(m.GetData())-len(o.held)))
+		fmt.Fprintf(&out, "id: %d.%d%s\nevent: output\ndata: ", o.attempt, m.GetOffset()+uint64(len(m.GetData())-len(o.held)), o.job)
 		piece := struct {
 			Text    string `json:"text"`
 			Data    []byte `json:"data,omitempty"`

@@ -31,8 +31,8 @@ func WithTracerProvider(provider trace.TracerProvider) Option {
 	return func(t *tracing) { t.tracer = provider.Tracer(scope) }
 }
 
-// Tracing returns middleware that creates a producer span for each enqueue call and a consumer span
-// for each attempt. A handler's context carries the consumer span.
+// Tracing returns middleware that creates a producer span for each enqueue call, a consumer span
+// for each attempt, and a span for each step that runs. The context of a handler or a step carries its span.
 func Tracing(options ...Option) fairlane.Middleware {
 	t := &tracing{tracer: otel.Tracer(scope)}
 	for _, option := range options {
@@ -86,6 +86,16 @@ func (t *tracing) handler(ctx context.Context, job fairlane.JobMeta, next func(c
 	ctx = propagator.Extract(ctx, propagation.MapCarrier{"traceparent": job.Trace.Traceparent, "tracestate": job.Trace.Tracestate})
 	ctx, span := t.start(ctx, "process", trace.SpanKindConsumer, job.Queue, job.Kind,
 		messageID(job.ID), attribute.Int("fairlane.job.attempt", job.Attempt))
+	return within(fairlane.WithStepMiddleware(ctx, t.step), span, next)
+}
+
+func (t *tracing) step(ctx context.Context, name string, next func(context.Context) error) error {
+	ctx, span := t.tracer.Start(ctx, "step "+name, trace.WithAttributes(attribute.String("fairlane.step.name", name)))
+	return within(ctx, span, next)
+}
+
+// within runs next, and ends a span with its outcome.
+func within(ctx context.Context, span trace.Span, next func(context.Context) error) error {
 	err := errExited
 	defer func() {
 		if by := interruption(ctx, err); by != "" {

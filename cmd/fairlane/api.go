@@ -269,6 +269,9 @@ func (a *app) checkSupported(ctx context.Context, settings proto.Message) error 
 	var err error
 	switch s := settings.(type) {
 	case *fairlanev1.QueueSettings:
+		if name := compat.TimelineSetting(s); name != "" {
+			return a.requireTimeline(ctx, name)
+		}
 		message = compat.ColdStartTooOld
 		drops, err = compat.DropsColdStart(ctx, s, status)
 	case *fairlanev1.Settings:
@@ -300,6 +303,9 @@ func (a *app) checkFilter(ctx context.Context, filter *fairlanev1.JobFilter) err
 	if rejects {
 		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld}
 	}
+	if name := compat.TimelineFilter(filter); name != "" {
+		return a.requireTimeline(ctx, name)
+	}
 	if filter.GetParent() != 0 {
 		return a.requireRepair(ctx, "the filter parent")
 	}
@@ -315,6 +321,17 @@ func (a *app) requireRepair(ctx context.Context, feature string) error {
 		return err
 	}
 	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.RepairTooOld(feature)}
+}
+
+// requireTimeline is requireRepair for a feature of format version 10.
+func (a *app) requireTimeline(ctx context.Context, feature string) error {
+	ok, err := compat.SupportsTimeline(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil || ok {
+		return err
+	}
+	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.TimelineTooOld(feature)}
 }
 
 // requireCurrent refuses the named feature on an older cluster. An empty name needs nothing.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -31,6 +32,8 @@ func newJobListCmd(a *app) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List jobs, newest first", Args: cobra.NoArgs,
 		Example: `  fairlane job list --state failed,timed_out --since 2h
   fairlane job list --queue manual --label team=voice --limit 5000
+  fairlane job list --state failed --not-retried
+  fairlane job list --signal approved
   fairlane job list --retrying --error timeout
   fairlane job list --state succeeded --export csv
   fairlane job list --finished-since 2h --finished-until 1h --export jsonl`}
@@ -98,25 +101,29 @@ func (a *app) listJobs(ctx context.Context, req *fairlanev1.ListRequest, limit i
 }
 
 func jobTable(w io.Writer, all *fairlanev1.ListResponse, withErrors bool) {
-	line := func(cells ...any) {
-		if !withErrors {
-			cells = cells[:len(cells)-1]
+	withRetries := slices.ContainsFunc(all.GetJobs(), func(j *fairlanev1.Job) bool { return j.GetRetriedAs() != 0 })
+	line := func(retried, problem string, cells ...any) {
+		if withRetries {
+			cells = append(cells, retried)
+		}
+		if withErrors {
+			cells = append(cells, problem)
 		}
 		row(w, cells...)
 	}
-	line("ID", "KIND", "QUEUE", "USER", "PRIORITY", "STATE", "ATTEMPT", "WORKER", "ENQUEUED", "ERROR")
+	line("RETRIED AS", "ERROR", "ID", "KIND", "QUEUE", "USER", "PRIORITY", "STATE", "ATTEMPT", "WORKER", "ENQUEUED")
 	for _, j := range all.GetJobs() {
 		if j.GetRedacted() {
-			line(j.GetId(), "", j.GetQueue(), somebodyElse, "", stateName(j.GetState()), "", "", instant(j.GetEnqueuedMs()), "")
+			line("", "", j.GetId(), "", j.GetQueue(), somebodyElse, "", stateName(j.GetState()), "", "", instant(j.GetEnqueuedMs()))
 			continue
 		}
-		line(j.GetId(), j.GetKind(), j.GetQueue(), j.GetUser(), j.GetPriority(), stateName(j.GetState()),
-			fmt.Sprintf("%d/%d", j.GetAttempt(), j.GetMaxAttempts()), j.GetWorker(), instant(j.GetEnqueuedMs()), printable([]byte(j.GetError())))
+		line(retriedText(j), printable([]byte(j.GetError())), j.GetId(), j.GetKind(), j.GetQueue(), j.GetUser(), j.GetPriority(),
+			stateName(j.GetState()), attemptsText(j), j.GetWorker(), instant(j.GetEnqueuedMs()))
 	}
 }
 
 func newJobGetCmd(a *app) *cobra.Command {
-	return &cobra.Command{
+	get := &cobra.Command{
 		Use: "get ID", Short: "Show a job with its payload, progress and result", Args: cobra.ExactArgs(1),
 		Long: `Show a job with its payload, progress and result.
 
@@ -126,15 +133,17 @@ option changed. A running attempt keeps the lease and timeout that it started wi
 
 If a nearly full cluster has dropped the job's payload and result, the table says so. With -o json the
 command then fails, so that a script never reads an empty result.`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := parseID(args[0])
-			if err != nil {
-				return err
-			}
-			return show(cmd, a, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: id, AllowDropped: a.output != outputJSON},
-				func(w io.Writer, res *fairlanev1.GetResponse) { jobDetails(w, res) })
-		},
 	}
+	jobID := a.currentFlag(get)
+	get.RunE = func(cmd *cobra.Command, args []string) error {
+		id, err := jobID(args[0])
+		if err != nil {
+			return err
+		}
+		return show(cmd, a, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: id, AllowDropped: a.output != outputJSON},
+			func(w io.Writer, res *fairlanev1.GetResponse) { jobDetails(w, res) })
+	}
+	return get
 }
 
 func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
@@ -201,6 +210,9 @@ func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
 	if j.GetRetriedAs() != 0 {
 		row(w, "retried as", j.GetRetriedAs())
 	}
+	if j.GetCurrentJob() != 0 {
+		row(w, "current job", retriedText(j))
+	}
 	if j.GetOrigin() != 0 {
 		row(w, "origin", j.GetOrigin())
 	}
@@ -217,6 +229,9 @@ func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
 	}
 	optional(w, "traceparent", j.GetTrace().GetTraceparent())
 	optional(w, "tracestate", j.GetTrace().GetTracestate())
+	if j.GetFailedStep() != "" {
+		row(w, "failed step", strconv.Quote(j.GetFailedStep()))
+	}
 	if j.GetError() != "" {
 		row(w, "error", strconv.Quote(j.GetError()))
 	}
@@ -263,14 +278,15 @@ func newJobWaitCmd(a *app) *cobra.Command {
 		Use: "wait ID", Short: "Wait for a job to finish", Args: cobra.ExactArgs(1),
 		Long: `Wait for a job to finish, then print it. The exit status is 0 if the job succeeded, 4 if it failed,
 5 if it was cancelled, 6 if it timed out, and 1 if it did not finish within --for. A retry or repair
-creates a new job, so wait for the ID that it printed.
+creates a new job: wait for the ID that it printed, or pass --current.
 
 While a batch or another job waits for its prerequisites, stderr shows how many have finished: as a
 progress bar on a terminal, and otherwise as at most one line every 10 seconds.`,
 	}
 	limit := wait.Flags().Duration("for", 0, "maximum time to wait (default: no limit)")
+	jobID := a.currentFlag(wait)
 	wait.RunE = func(cmd *cobra.Command, args []string) error {
-		id, err := parseID(args[0])
+		id, err := jobID(args[0])
 		if err != nil {
 			return err
 		}

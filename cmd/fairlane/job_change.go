@@ -53,73 +53,6 @@ with status 1.`,
 	return jobChange{verb: "cancel", done: "cancelled", one: one, step: cancelStep}.on(cancel, a)
 }
 
-func newJobRetryCmd(a *app) *cobra.Command {
-	retry := &cobra.Command{
-		Use: "retry ID... | --all-matching", Short: "Retry failed, timed-out or cancelled jobs as new jobs", Args: cobra.ArbitraryArgs,
-		Long: `Retry failed, timed-out or cancelled jobs, either by ID or, with --all-matching, by filter. Each
-retry is a new job. The command prints the new job IDs or, with --all-matching, their number.
-
-In a chain or batch, the retry takes the original's place, and retrying again prints the same ID
-unless that job is unsuccessful too. To also retry the jobs that it needs, and those that its failure
-cancelled, use "fairlane job repair". See docs/features/repair.md.
-
-A retry keeps the job's saved steps, cursors, children and signals, unless you pass --fresh or
---payload. See docs/features/resumable-jobs.md#manual-retries.
-
-With --all-matching, jobs that were already retried are skipped, and prerequisites go first. The
-command shows the number of matching jobs and asks for confirmation. If stdin is not a terminal,
---yes is required. --dry-run only counts the jobs. A filter flag with an empty value is rejected.`,
-		Example: `  fairlane job retry 12
-  fairlane job retry 13 --payload @parameters.json
-  fairlane job retry --all-matching --state failed --since 2h --yes`,
-	}
-	source := retry.Flags().String("payload", "", "retry one job with this payload instead of its own: `JSON`, @FILE or - for stdin, as in fairlane enqueue")
-	raw := retry.Flags().Bool("raw", false, "send --payload as raw bytes, without checking for JSON")
-	fresh := retry.Flags().Bool("fresh", false, "start without the job's checkpoints, and cancel its unfinished children")
-	send := (*fairlane.Client).Retry
-	readPayload := func(ids []uint64) error {
-		if *fresh {
-			send = (*fairlane.Client).RetryFresh
-		}
-		switch given := retry.Flags().Changed("payload"); {
-		case !given && !*raw:
-			return nil
-		case !given:
-			return usagef("--raw requires --payload")
-		case len(ids) != 1:
-			return usagef("--payload requires exactly one job ID")
-		}
-		payload, err := a.payload(*source, *raw)
-		if data, isRaw := payload.(fairlane.Raw); err == nil && isRaw && len(data) == 0 && !*raw {
-			return usagef("--payload is empty: omit it to keep the job's payload, or add --raw to send an empty one")
-		}
-		send = func(c *fairlane.Client, ctx context.Context, id fairlane.JobID) (*fairlane.Handle, error) {
-			return c.RetryWith(ctx, id, payload)
-		}
-		return err
-	}
-	one := func(ctx context.Context, c *fairlane.Client, id uint64) error {
-		job, err := send(c, ctx, fairlane.JobID(id))
-		if err != nil {
-			return err
-		}
-		if job.Deduplicated {
-			a.note("job %d was already retried as job %d; no new job was enqueued", id, job.ID)
-		}
-		return a.print(&fairlanev1.RetryResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
-	}
-	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
-		if *fresh && before == 0 { // the first step
-			if err := a.requireRepair(ctx, "a fresh retry"); err != nil {
-				return nil, err
-			}
-		}
-		return call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.RetryMany,
-			&fairlanev1.RetryManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before, Fresh: *fresh})
-	}
-	return jobChange{verb: "retry", done: "retried", one: one, step: step, prepare: readPayload}.on(retry, a)
-}
-
 // changeEach changes the jobs one after the other. A job that is refused for what it is does not keep the others from being changed: the refusal
 // is reported at once, and the exit code is that of a failure.
 func (a *app) changeEach(cmd *cobra.Command, ids []uint64, one func(context.Context, *fairlane.Client, uint64) error) error {
@@ -319,6 +252,7 @@ func (b *jobChange) steps(ctx context.Context, a *app, filter *fairlanev1.JobFil
 		unknown = 0
 		total.Matched += step.GetMatched()
 		total.Changed += step.GetChanged()
+		total.Warnings = append(total.Warnings, step.GetWarnings()...)
 		total.Index, total.Position = step.GetIndex(), step.GetPosition()
 		if total.Refused == nil {
 			total.Refused = step.GetRefused()
@@ -342,7 +276,7 @@ func jobsText(n uint64) string {
 
 // filterNames are the flags of filterFlags.
 var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "finished-since", "finished-until",
-	"id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch", "parent"}
+	"id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch", "parent", "suspended", "signal", "not-retried"}
 
 // filterFlags adds the flags that select jobs. The function given back makes the filter of them.
 func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
@@ -364,6 +298,9 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 	f.StringVar(&filter.Worker, "worker", "", "select only jobs that the worker with this `name` is running or ran last")
 	f.StringVar(&filter.ErrorContains, "error", "", "select only jobs whose last error contains this `text`, ignoring case")
 	f.BoolVar(&filter.Retrying, "retrying", false, "select only scheduled jobs that have a failed attempt")
+	f.BoolVar(&filter.Suspended, "suspended", false, "select only jobs that wait for their children, a signal or a sleep")
+	f.StringVar(&filter.Signal, "signal", "", "select only suspended jobs that wait for the signal with this `name`")
+	f.BoolVar(&filter.NotRetried, "not-retried", false, "select only jobs that have no manual retry, such as open failures")
 	batch := f.String("batch", "", "select only the members of the batch with this `ID`")
 	parent := f.String("parent", "", "select only the children of the job with this `ID`")
 	return func() (_ *fairlanev1.JobFilter, err error) {
@@ -377,11 +314,13 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 				return nil, err
 			}
 		}
-		if f.Changed("retrying") && !filter.Retrying {
-			return nil, usagef("--retrying=false would not narrow the selection: omit the flag")
-		}
-		if slices.Contains(*states, "retrying") {
-			return nil, usagef("--state retrying: a retrying job is in the state scheduled; use --retrying")
+		for _, name := range []string{"retrying", "suspended", "not-retried"} {
+			if set, _ := f.GetBool(name); f.Changed(name) && !set {
+				return nil, usagef("--%s=false would not narrow the selection: omit the flag", name)
+			}
+			if name != "not-retried" && slices.Contains(*states, name) {
+				return nil, usagef("--state %s: a %[1]s job is in the state scheduled; use --%[1]s", name)
+			}
 		}
 		if filter.Ids, err = parseIDs(*ids); err != nil {
 			return nil, err

@@ -232,13 +232,17 @@ func (a *app) attemptTable(w io.Writer, res *fairlanev1.ListAttemptsResponse) {
 		a.note("attempts before number %d are no longer retained", res.GetOmitted()+1)
 	}
 	withCosts := slices.ContainsFunc(res.GetAttempts(), func(one *fairlanev1.Attempt) bool { return one.Cost != nil })
-	line := func(cost, text string, cells ...any) {
+	withSteps := slices.ContainsFunc(res.GetAttempts(), func(one *fairlanev1.Attempt) bool { return one.FailedStep != nil })
+	line := func(cost, step, text string, cells ...any) {
 		if withCosts {
 			cells = append(cells, cost)
 		}
+		if withSteps {
+			cells = append(cells, step)
+		}
 		row(w, append(cells, text)...)
 	}
-	line("COST", "ERROR", "ATTEMPT", "WORKER", "STARTED", "DURATION", "OUTCOME")
+	line("COST", "STEP", "ERROR", "ATTEMPT", "WORKER", "STARTED", "DURATION", "OUTCOME")
 	for _, one := range res.GetAttempts() {
 		duration, text := "", printable([]byte(one.GetError()))
 		if one.GetStartedMs() != 0 && one.GetEndedMs() != 0 {
@@ -253,6 +257,6 @@ func (a *app) attemptTable(w io.Writer, res *fairlanev1.ListAttemptsResponse) {
 		if one.Cost != nil {
 			cost = strconv.FormatInt(one.GetCost(), 10)
 		}
-		line(cost, text, one.GetNumber(), one.GetWorker(), instant(one.GetStartedMs()), duration, one.GetOutcome())
+		line(cost, one.GetFailedStep().GetName(), text, one.GetNumber(), one.GetWorker(), instant(one.GetStartedMs()), duration, one.GetOutcome())
 	}
 }

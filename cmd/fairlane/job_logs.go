@@ -29,8 +29,9 @@ when the job is suspended.`,
 	}
 	wantFollow := logs.Flags().BoolP("follow", "f", false, "follow the output until the job finishes")
 	attempt := logs.Flags().Int32("attempt", 0, "print only the output of this attempt (default: the latest attempt and any later ones)")
+	jobID := a.currentFlag(logs)
 	logs.RunE = func(cmd *cobra.Command, args []string) error {
-		id, err := parseID(args[0])
+		id, err := jobID(args[0])
 		if err != nil {
 			return err
 		}

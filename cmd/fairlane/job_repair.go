@@ -98,6 +98,12 @@ func planTable(w io.Writer, report *fairlanev1.RepairReport) {
 		text += fmt.Sprintf("; %d are listed", len(jobs))
 	}
 	row(w, text)
+	for _, j := range report.GetChildren() {
+		row(w, fmt.Sprintf("job %d would be retried when job %d enqueues its child %q again", j.GetId(), j.GetParent(), j.GetChildName()))
+	}
+	if more := report.GetChildCount() - uint64(len(report.GetChildren())); more > 0 {
+		row(w, fmt.Sprintf("%d more children would be retried", more))
+	}
 }
 
 func plannedText(report *fairlanev1.RepairReport) string {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -24,7 +25,8 @@ func newJobSignalCmd(a *app) *cobra.Command {
 		Use: "signal ID NAME [JSON | @FILE | -]", Short: "Send a signal to a job", Args: cobra.RangeArgs(2, 3),
 		Long: `Send a signal to an unfinished job, before or while it waits for it. The optional value is JSON of at
 most 256 KiB. A signal is set once: sending it again is not an error, but the job keeps the first value.
-A job that has finished, or whose wait has timed out, rejects the signal. See docs/features/children-and-signals.md#signals.`,
+The command warns if the job is not waiting for that name. A job that has finished, or whose wait has
+timed out, rejects the signal. See docs/features/children-and-signals.md#signals.`,
 		Example: `  id=$(fairlane enqueue book) && fairlane job signal "$id" approved true`,
 	}
 	raw := cmd.Flags().Bool("raw", false, "send the value as raw bytes instead of JSON")
@@ -40,7 +42,7 @@ A job that has finished, or whose wait has timed out, rejects the signal. See do
 			}
 		}
 		return a.change(cmd, func(ctx context.Context, c *fairlane.Client) error {
-			stored, err := c.Signal(ctx, fairlane.JobID(id), args[1], value)
+			stored, err := c.Signal(notices.With(ctx, func(warning string) { a.warnAll([]string{warning}) }), fairlane.JobID(id), args[1], value)
 			if err != nil {
 				return err
 			}
@@ -71,8 +73,7 @@ func newJobCheckpointsCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "checkpoints ID", Short: "List a job's saved steps, cursors, children and signals", Args: cobra.ExactArgs(1),
 		Long: `List a job's checkpoints by type and name. The table shortens long values; -o json has them in full, in
-base64. A job that has succeeded has no checkpoints, but "fairlane job list --parent ID" still lists
-its children. See docs/features/resumable-jobs.md.`,
+base64. A job that has succeeded keeps their values only if its queue has keep_step_values. See docs/features/resumable-jobs.md.`,
 		Example: "  fairlane job checkpoints 12",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID(args[0])
@@ -83,7 +84,7 @@ its children. See docs/features/resumable-jobs.md.`,
 				return err
 			}
 			all := &fairlanev1.ListCheckpointsResponse{}
-			for req := (&fairlanev1.ListCheckpointsRequest{Id: id, Values: true, Limit: pageSize}); ; {
+			for req := (&fairlanev1.ListCheckpointsRequest{Id: id, Values: true, Kept: true, Limit: pageSize}); ; {
 				page, err := withinRateLimit(cmd.Context(), a.timeout, func() (*fairlanev1.ListCheckpointsResponse, error) {
 					return call(cmd.Context(), a, resumeOf, fairlanev1connect.ResumeServiceClient.ListCheckpoints, req)
 				})
@@ -102,9 +103,23 @@ its children. See docs/features/resumable-jobs.md.`,
 }
 
 func checkpointTable(w io.Writer, checkpoints []*fairlanev1.JobCheckpoint) {
-	row(w, "TYPE", "NAME", "JOB", "ATTEMPT", "SAVED", "DURATION", "VALUE")
+	withCosts := slices.ContainsFunc(checkpoints, func(c *fairlanev1.JobCheckpoint) bool { return c.GetCost() != 0 })
+	withSenders := slices.ContainsFunc(checkpoints, func(c *fairlanev1.JobCheckpoint) bool { return c.GetBy() != "" })
+	line := func(cost any, by, value string, cells ...any) {
+		if withCosts {
+			cells = append(cells, cost)
+		}
+		if withSenders {
+			cells = append(cells, by)
+		}
+		row(w, append(cells, value)...)
+	}
+	line("COST", "SENT BY", "VALUE", "TYPE", "NAME", "JOB", "ATTEMPT", "SAVED", "DURATION")
 	for _, c := range checkpoints {
 		duration, value := "", printable(c.GetValue())
+		if c.GetValueDropped() {
+			value = "(not kept)"
+		}
 		switch {
 		case c.GetType() == fairlane.CheckpointStep:
 			duration = (time.Duration(c.GetDurationMs()) * time.Millisecond).String()
@@ -115,7 +130,7 @@ func checkpointTable(w io.Writer, checkpoints []*fairlanev1.JobCheckpoint) {
 		case c.GetTimedOut():
 			value = "(timed out)"
 		}
-		row(w, input.Word(c.GetType(), "unspecified"), c.GetName(), c.GetJob(), c.GetAttempt(), instant(c.GetSavedMs()), duration, value)
+		line(c.GetCost(), c.GetBy(), value, input.Word(c.GetType(), "unspecified"), c.GetName(), c.GetJob(), c.GetAttempt(), instant(c.GetSavedMs()), duration)
 	}
 }
 
@@ -127,6 +142,9 @@ func resumeRows(w io.Writer, j *fairlanev1.Job) {
 	if s := j.GetSuspension(); s != nil {
 		row(w, "suspended", "since "+instant(s.GetSinceMs()))
 	}
+	for _, step := range j.GetRunningSteps() {
+		row(w, "running step", fmt.Sprintf("%q, since %s", step.GetName(), instant(step.GetStartedMs())))
+	}
 	if c := j.GetChildren(); c != nil {
 		row(w, "children", countsText(childCounts(c)))
 	}
@@ -135,6 +153,9 @@ func resumeRows(w io.Writer, j *fairlanev1.Job) {
 	}
 	if j.GetCheckpoints() != 0 {
 		row(w, "checkpoints", j.GetCheckpoints())
+	}
+	if j.GetKeptCheckpoints() != 0 {
+		row(w, "checkpoints", fmt.Sprintf("kept; see fairlane job checkpoints %d", j.GetId()))
 	}
 	if j != nil && j.TotalCost != nil {
 		var attempts []string

@@ -115,7 +115,7 @@ func newRunKeyCmd(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "key NAME", Short: "Print the idempotency key for a step's external call", Args: cobra.ExactArgs(1),
 		Long: `Print an idempotency key for the external call that the step NAME makes. It is the same in every
-attempt, and in every manual retry that keeps the job's checkpoints.`,
+attempt, and in every manual retry that keeps all of the job's checkpoints.`,
 		Example: `  fairlane run step charge -- ./charge.sh --idempotency-key "$(fairlane run key charge)"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.printValues(a.askWorker(cmd, resume.Request{Op: resume.Key, Name: []byte(args[0])}, nil))

@@ -74,13 +74,17 @@ func blockerText(a *fsm.WhyAnswer) string {
 
 // nextStepText follows the summary of an unsuccessful job that is part of a pipeline.
 func nextStepText(a *fsm.WhyAnswer) string {
-	j, repair := a.Job, fmt.Sprintf("fairlane job repair %d", a.Job.GetId())
+	named := slices.DeleteFunc(idsOf(a.MustName), func(id uint64) bool { return id == a.Job.GetId() })
+	j, repair := a.Job, "fairlane job repair "+strings.Trim(fmt.Sprint(append(named, a.Job.GetId())), "[]")
 	switch ids := idsOf(a.NeedsRetry); {
 	case j.GetRetriedAs() != 0:
 		return retriedSummary(a)
 	case j.GetResume().GetFailedChild() != 0:
 		return fmt.Sprintf(" Its child, job %d, did not succeed. A retry continues from the job's checkpoints, and retries that child (%s).",
 			j.GetResume().GetFailedChild(), repair)
+	case a.Unrepairable:
+		return fmt.Sprintf(" A job that it needs was deleted, superseded or retried separately, so no repair can run that first. "+
+			"A retry runs this job without it (fairlane job retry %d).", j.GetId())
 	case len(ids) == 1:
 		return fmt.Sprintf(" Job %s must be retried before it can run (%s).", numbers(ids), repair)
 	case len(ids) > 1:

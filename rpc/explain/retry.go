@@ -41,7 +41,7 @@ func SkippedPrerequisites(job *logv1.Job, skipped []*logv1.Job, visible func(*lo
 		}
 		return name + ", which " + outcomeText(j)
 	})
-	return fmt.Sprintf("A retry of job %d runs without its prerequisite %s. A repair retries prerequisites first (fairlane job repair %[1]d).",
+	return fmt.Sprintf("A retry of job %d runs without its prerequisite %s. A repair retries prerequisites first; see fairlane job why %[1]d.",
 		job.GetId(), strings.Join(names, ", and "))
 }
 
