@@ -72,6 +72,9 @@ func (h *history) someNumbers() (numbers []uint64) {
 }
 
 func (h *history) addReplay(s *logv1.SaveCheckpoints) {
+	if h.one(3) {
+		s.Running = &logv1.RunningSteps{Steps: []*logv1.RunningStep{{Name: "a0", DurationMs: 1000}, {Name: "c"}}[:h.below(3)]}
+	}
 	if !h.one(3) {
 		s.Steps = &logv1.StepCounts{Paid: uint32(h.below(4)), Running: uint32(h.below(2)), Waiting: uint32(h.below(5))}
 	}
@@ -136,6 +139,9 @@ func (h *history) signal() *logv1.Command {
 
 func (h *history) retryFresh() *logv1.Command {
 	r := &logv1.Retry{Job: h.job(), Fresh: h.one(3), Repair: h.one(4)}
+	if h.now >= fsm.ReplayRules && !r.Fresh && !r.Repair {
+		r.FromStep = pick(&h.dice, "", "a", "a0", "b0", "c0", "b1")
+	}
 	return h.numbered(h.session(), &logv1.Command{Op: &logv1.Command_Retry{Retry: r}})
 }
 

@@ -75,7 +75,8 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 	}
 	if res.GetCancel().GetState() == logv1.State_STATE_CANCELLED {
 		s := w.ofJob[c.GetCancel().GetJob()]
-		if s.stopped, s.cancelling = true, true; s.callbackOf != 0 {
+		s.stopped = s.stopped || w.rules >= 9 || res.GetCancel().GetCancelled() // earlier versions do not record a second cancel
+		if s.cancelling = true; s.callbackOf != 0 {
 			w.steps[s.callbackOf].muted = true
 		}
 	}

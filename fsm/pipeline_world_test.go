@@ -326,11 +326,8 @@ func (w *pipelines) act() {
 	}
 }
 
-// upgrade raises the format version. What was cancelled before comes back only if it is named.
+// upgrade raises the format version. Repairs then also bring back what a failure cancelled before it.
 func (w *pipelines) upgrade() {
-	for _, s := range w.steps {
-		s.stopped = s.state == logv1.State_STATE_CANCELLED
-	}
 	w.rules, w.upgradedAt = fsm.Rules, w.index+1
 	w.apply(&logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: w.session, Resumable: true}}})
 }

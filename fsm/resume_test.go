@@ -448,9 +448,9 @@ func TestChildrenAreKeptUntilTheirParentSucceeds(t *testing.T) {
 	w.pass(dayMillis)
 	w.stored("[1 2]")
 	w.runs("book")
-	w.is(w.m.CheckpointsStored(), "0")
 	w.pass(dayMillis)
 	w.stored("[]")
+	w.is(w.m.CheckpointsStored(), "0")
 }
 
 func TestChildCannotReachOutsideItsParent(t *testing.T) {

@@ -54,7 +54,7 @@ func merged(all ...map[string]int) map[string]int {
 }
 
 var filterMost = map[string]int{"queue": 64, "user": 128, "kind": 128, "labels.key": 128, "labels.value": 128, "id_prefix": 20, "schedule": 128, "worker": 128,
-	"idempotency_key": 256, "error_contains": 256}
+	"idempotency_key": 256, "error_contains": 256, "signal": 128}
 
 func under(prefix string, most map[string]int) map[string]int {
 	out := make(map[string]int)
@@ -89,14 +89,15 @@ var goodCalls = map[string]goodCall{
 	"JobControlService/ListAttempts":      {`{"id":"1"}`, []string{"id"}, nil},
 
 	"ResumeService/SaveCheckpoints": {`{"session":"1","fence":"1","checkpoints":[{"type":"CHECKPOINT_TYPE_STEP","name":"n"}],
-		"waits":[{"name":"sleep:n","timeoutMs":"1"}]}`,
+		"waits":[{"name":"sleep:n","timeoutMs":"1"}],"running":{"steps":[{"name":"n"}]}}`,
 		[]string{"session", "fence", "checkpoints.type", "checkpoints.name"}, map[string]int{"checkpoints.name": 128, "checkpoints.value": 256 << 10,
-			"checkpoints.parent": 160, "checkpoints.output": 256 << 10, "waits.name": 160, "waits.parent": 160, "echoed": 128, "check_path.signal": 128}},
+			"checkpoints.parent": 160, "checkpoints.output": 256 << 10, "waits.name": 160, "waits.parent": 160, "echoed": 128, "check_path.signal": 128,
+			"running.steps.name": 128}},
 	"StepLimitService/AwaitSteps": {`{"session":"1","fence":"1","steps":{}}`, []string{"session", "fence", "steps"}, nil},
 	"ResumeService/EnqueueChildren": {`{"session":"1","fence":"1","children":[{"name":"n","job":{"kind":"k"}}]}`,
 		[]string{"session", "fence", "children", "children.name", "children.job", "children.job.kind"}, under("children.", merged(name128, under("job.", newJobMost)))},
 	"ResumeService/SignalJob":       {`{"id":"1","name":"n"}`, []string{"id", "name"}, map[string]int{"name": 128, "json": 256 << 10, "data": 256 << 10}},
-	"ResumeService/ListCheckpoints": {`{"id":"1","type":"CHECKPOINT_TYPE_STEP"}`, []string{"id"}, map[string]int{"name": 128, "after": 162}},
+	"ResumeService/ListCheckpoints": {`{"id":"1","type":"CHECKPOINT_TYPE_STEP"}`, []string{"id"}, map[string]int{"name": 160, "after": 162}},
 
 	"JobService/OpenSession":      {`{"nonce":"7"}`, []string{"nonce"}, map[string]int{"name": 128}},
 	"JobService/Enqueue":          {`{"job":{"kind":"k"}}`, []string{"job", "job.kind"}, under("job.", newJobMost)},
@@ -110,7 +111,7 @@ var goodCalls = map[string]goodCall{
 	"JobService/Why":              {`{"id":"1"}`, []string{"id"}, nil},
 	"JobService/ListFailures":     {`{}`, nil, map[string]int{"queue": 64, "queue_prefix": 128}},
 	"JobService/Cancel":           {`{"id":"1"}`, []string{"id"}, nil},
-	"JobService/Retry":            {`{"id":"1"}`, []string{"id"}, nil},
+	"JobService/Retry":            {`{"id":"1"}`, []string{"id"}, map[string]int{"from_step": 128}},
 	"WorkerService/Register":      {`{"name":"w","nonce":"7","lanes":"*:1"}`, []string{"name", "nonce", "lanes"}, map[string]int{"name": 128, "lanes": 64 << 10, "user": 128, "kinds": 128, "resources.key": 64}},
 	"WorkerService/Claim":         {`{"session":"1"}`, []string{"session"}, nil},
 	"WorkerService/Heartbeat":     {`{"session":"1"}`, []string{"session"}, nil},

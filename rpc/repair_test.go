@@ -66,7 +66,10 @@ func TestRepairSaysWhatItWillDoAndWhatItDid(t *testing.T) {
 	if want := fmt.Sprintf("Job %d must be retried before it can run (fairlane job repair %d).", chain[0], chain[2]); !strings.HasSuffix(why.GetSummary(), want) {
 		t.Error(why.GetSummary())
 	}
-	w.refuses(t, w.ana, retryMethod, jobRequest(chain[2], `,"dry_run":true`), "INVALID_ARGUMENT")
+	w.refuses(t, w.ben, retryMethod, jobRequest(chain[2], `,"dry_run":true`), "NOT_YOURS")
+	if plan := ask[v1.RetryResponse](t, w.world, w.ana, retryMethod, jobRequest(chain[2], `,"dry_run":true`)); plan.GetId() != 0 || len(plan.GetWarnings()) != 1 {
+		t.Errorf("the dry run of a plain retry: %v", plan)
+	}
 	if plan := w.repair(w.ana, chain[2], `,"dry_run":true`); plan.GetRepair().GetRetried() != 3 || len(plan.GetRepair().GetJobs()) != 3 || plan.GetId() != 0 {
 		t.Error(plan)
 	}

@@ -125,7 +125,7 @@ func TestSuspendedJobThroughTheAPI(t *testing.T) {
 		t.Errorf("results: %v", results)
 	}
 	w.finish(fence, `"suspend":{"signal":"it's ok","timeout_ms":3600000}`)
-	why(book, fmt.Sprintf(`Send it with fairlane job signal %d 'it'\''s ok'.`, book))
+	why(book, fmt.Sprintf(`such as fairlane job signal %d 'it'\''s ok' true.`, book))
 	w.refuses(t, w.ana, updateJobMethod, jobRequest(book, runNow), "WRONG_STATE", "is suspended")
 	if seen := ask[v1.GetResponse](t, w.world, w.ben, "JobService/Get", jobRequest(book, "")).GetJob(); seen.GetSuspension() != nil || seen.TotalCost != nil {
 		t.Errorf("another user sees %v", seen)

@@ -189,3 +189,26 @@ func TestJobPathsBadInput(t *testing.T) {
 		}
 	}
 }
+
+func TestOutputOfTheCurrentJob(t *testing.T) {
+	t.Parallel()
+	nodes := startThree(t)
+	first := claimOne(t, nodes[0], "w")
+	url := nodes[1].url + "/v1/jobs/" + number(first.job) + "/output?current=true"
+	first.append(t, nodes[0], 0, "first", nil)
+	reader := openSSE(t, url, "")
+	reader.event()
+	position := reader.event()["id"]
+	first.end(t, nodes[0], &v1.FinishRequest{Outcome: &v1.FinishRequest_Failure{Failure: &v1.Failure{Error: "e", Discard: true}}})
+	if _, err := nodes[0].jobs().Retry(t.Context(), &v1.RetryRequest{Id: first.job}); err != nil {
+		t.Fatal(err)
+	}
+	retry := claimNext(t, nodes[0], first.session)
+	retry.append(t, nodes[0], 0, "the retry", nil)
+	retry.end(t, nodes[0], succeed())
+	for _, after := range []string{"", position} { // the position is in the output of the first job
+		if text, state, _ := readOutput(t, openSSE(t, url, after)); text != "the retry" || state != "JOB_STATE_SUCCEEDED" {
+			t.Errorf("after %q: %q, %s", after, text, state)
+		}
+	}
+}

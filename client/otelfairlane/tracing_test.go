@@ -87,3 +87,26 @@ func TestBatch(t *testing.T) {
 		}
 	}
 }
+
+func TestEachStepHasASpan(t *testing.T) {
+	tracing, _, recorder := recorded()
+	job := fairlane.JobMeta{Queue: "q"}
+	_ = tracing.Handler(t.Context(), job, func(ctx context.Context) error {
+		_, err := fairlane.Step(ctx, job, "outer", func(ctx context.Context) (int, error) {
+			_, _ = fairlane.Step(ctx, job, "inner", func(context.Context) (int, error) { return 0, errors.New("down") })
+			return 1, nil
+		})
+		return err
+	})
+	spans := recorder.Ended()
+	if len(spans) != 3 {
+		t.Fatalf("got %d spans, want 3", len(spans))
+	}
+	for i, name := range []string{"inner", "outer"} {
+		span := spans[i]
+		if span.Name() != "step "+name || attributeOf(span, "fairlane.step.name") != name || (span.Status().Code == codes.Error) != (name == "inner") ||
+			span.Parent().SpanID() != spans[i+1].SpanContext().SpanID() {
+			t.Errorf("the span %q has %v, %v and the parent %v", span.Name(), span.Attributes(), span.Status(), span.Parent())
+		}
+	}
+}

@@ -32,7 +32,7 @@ var interactions = map[string]string{
 	"max_jobs max_bytes max_jobs_per_user max_bytes_per_user max_state_bytes max_queues max_users max_sessions max_schedules " +
 		"max_idempotency_keys reserve_percent": "separate bounds; a refusal names the one that was reached",
 	"auth certificates_need_key create_queues hold_after worker_backoff cold_start zone start end group coordinator description queue user idempotency_key idempotency_key_lifetime labels " +
-		"backoff_factor_percent exclusion_window needs after when batch open max_output_bytes": "no other option changes these values",
+		"backoff_factor_percent exclusion_window needs after when batch open max_output_bytes keep_step_values": "no other option changes these values",
 }
 
 func TestEveryOptionHasItsInteractions(t *testing.T) {

@@ -269,7 +269,7 @@ var Table = []Entry{
 	{NotYours, "FL1515", connect.CodePermissionDenied, false,
 		"API key {key} is not allowed to access this {what}, which belongs to someone else. Nothing was changed. fairlane key whoami shows which users the key can act for."},
 	{OutsideKey, "FL1516", connect.CodePermissionDenied, false,
-		"{field} is {value}, but API key {key} is limited to {want}. Nothing was changed.[ Other sessions of this key hold the slots. If their process has stopped, the first one expires in {expires_in}: retry then.] Stay within that limit, or ask an admin to change the key with fairlane key set {key}."},
+		"{field} is {value}, but API key {key} is limited to {want}. Nothing was changed.[ Other sessions of this key hold the slots. If their process has stopped, the first one expires in {expires_in}: retry then.] Stay within that limit, or ask an admin to change the key with the flags of fairlane key set."},
 	{TooManyCalls, "FL1517", connect.CodeResourceExhausted, true,
 		"API key {key} exceeded its rate limit of {most} calls per second on node {node_id}. The request had no effect. Retry in {retry_ms} ms. An admin can raise the limit: fairlane key set {key} --calls-per-second N."},
 	{ForeignPage, "FL1518", connect.CodePermissionDenied, false,
