@@ -36,13 +36,17 @@ func (f *facts) wholeCheckpoint(c *checkpoint, value, output *[]byte) *logv1.Che
 	return r
 }
 
-func (f *facts) loadCheckpoint(body []byte) error {
-	r, err := decode(body, &logv1.CheckpointRecord{})
-	c := &checkpoint{Owner: r.Owner, Job: r.Job, Child: r.Child, Sequence: r.Sequence,
+func checkpointOfRecord(r *logv1.CheckpointRecord) *checkpoint {
+	return &checkpoint{Owner: r.Owner, Job: r.Job, Child: r.Child, Sequence: r.Sequence,
 		Name: r.Name, By: r.By, Parent: r.Parent, Value: jobstore.ValueOf(r.Value), Output: jobstore.ValueOf(r.Output),
 		SavedMs: r.SavedMs, DurationMs: r.DurationMs, IdleMs: r.IdleMs, DueMs: r.DueMs, HoldMs: r.HoldMs, Cost: r.Cost,
 		Number: r.Number, Order: r.Order, After: r.After, Forgotten: r.Forgotten, ForgottenAt: r.ForgottenAt,
 		Children: r.Children, Type: r.Type, Attempt: r.Attempt, TimedOut: r.TimedOut, Echoed: r.Echoed, Failed: r.Failed}
+}
+
+func (f *facts) loadCheckpoint(body []byte) error {
+	r, err := decode(body, &logv1.CheckpointRecord{})
+	c := checkpointOfRecord(r)
 	was, _ := f.checkpoints.Load(c)
 	f.keepValues(c, was)
 	return err

@@ -48,7 +48,7 @@ func editResume(j *logv1.Job) *logv1.Resume {
 		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
 		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost(), Replay: r.GetReplay(),
 		Finishing: r.GetFinishing(), FullQuota: r.GetFullQuota(), Live: r.GetLive(), FailedStep: r.GetFailedStep(), RewoundBy: r.GetRewoundBy(),
-		ValuesDropped: r.GetValuesDropped()}
+		Packed: r.GetPacked()}
 	return j.Resume
 }
 
@@ -297,6 +297,8 @@ func (m *machine) countSaved(j *logv1.Job, g growthOfSave, sign int64) {
 // dropCheckpoints deletes the checkpoints that a job counts, or starts to.
 func (m *machine) dropCheckpoints(j *logv1.Job) (work int) {
 	switch n := int(j.Resume.GetCheckpoints()); {
+	case j.Resume.GetPacked() > 0:
+		work, _ = m.deleteCheckpoints(j.Id+packOwner, int(j.Resume.Packed))
 	case n > maxInlineDrops:
 		m.pushVisit(visit{kind: dropsCheckpoints, status: status{origin: ownerOf(j)}})
 	case n > 0:
@@ -334,8 +336,10 @@ func (m *machine) endResume(j *logv1.Job) {
 	switch {
 	case j.State != succeeded:
 	case m.rules >= ReplayRules:
-		r.FailedStep = ""
-		m.dropStepValues(j)
+		if r.FailedStep = ""; r.Checkpoints > 0 && !m.liveQueue(j.Queue).rec.GetSettings().GetKeepStepValues() {
+			m.packCheckpoints(j)
+			m.ledger.countCheckpoints(j, j.Resume.Bytes-r.Bytes)
+		}
 	default:
 		m.dropCheckpoints(j)
 		m.ledger.countCheckpoints(j, -r.Bytes)

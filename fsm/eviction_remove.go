@@ -49,18 +49,23 @@ func keepsOthers(j *logv1.Job) bool {
 	return j.State != succeeded && (j.Prerequisites != nil || j.Resume.GetChildren() != nil)
 }
 
-// dropValues removes the payload, result, output and checkpoints of a job of the history.
+// dropValues removes the payload, result, output and checkpoints of a job of the history. One that has
+// succeeded keeps its packs.
 func (m *machine) dropValues(old *jobRec) (work int) {
 	j := old.Job
 	m.countHistory(old, -1)
 	m.ledger.countFinished(old, -1)
 	m.ledger.countOutput(j, -m.kept[j.Id])
 	m.bytes -= old.Size()
-	work = 1 + m.deleteOutput(j.Id) + m.dropCheckpoints(j)
+	work = 1 + m.deleteOutput(j.Id)
 	if j.Resume.GetCheckpoints() > 0 {
-		old = old.Edit()
-		r := editResume(old.Job)
-		r.Checkpoints, r.Bytes, r.Replay = 0, 0, nil
+		if old = old.Edit(); j.State == succeeded {
+			work += m.packCheckpoints(old.Job)
+		} else {
+			work += m.dropCheckpoints(j)
+			r := editResume(old.Job)
+			r.Checkpoints, r.Bytes, r.Replay = 0, 0, nil
+		}
 	}
 	rec := m.jobs.DropValues(old)
 	m.bytes += rec.Size()

@@ -154,6 +154,10 @@ const (
 	MaxReplayNameBytes = 160
 	// MaxRunningSteps is how many steps a job shows as running.
 	MaxRunningSteps = 8
+	// A pack of a succeeded job's checkpoints ends once it has packBytes. Packing packedPerWeight of them
+	// is one unit of work.
+	packBytes       = 32 << 10
+	packedPerWeight = 16
 	// A wait counts awaitedChildBytes for each child, which bounds the work of a poll.
 	awaitedChildBytes = 32
 	// A job with more concurrent waits for children than maxWatchedChildren waits for all children.

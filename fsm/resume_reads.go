@@ -45,6 +45,9 @@ func (m *machine) ListCheckpoints(id JobID, from CheckpointKey, visit func(Liste
 
 func (m *machine) eachCheckpoint(id JobID, from CheckpointKey, visit func(c *checkpoint, needsRetry bool) bool) {
 	rec, ok := m.current(uint64(id))
+	if ok && rec.Job.Resume.GetPacked() > 0 {
+		m.eachPacked(rec.Job, from, func(c *checkpoint) bool { return visit(c, false) })
+	}
 	if !ok || rec.Job.Resume.GetCheckpoints() == 0 { // a follow-up may still be deleting some
 		return
 	}
@@ -55,8 +58,6 @@ func (m *machine) eachCheckpoint(id JobID, from CheckpointKey, visit func(c *che
 			return false
 		case c.Type == signalCheckpoint && !isSet(c, j):
 			return true
-		case j.Resume.ValuesDropped:
-			return visit(withoutValues(c), false)
 		case j.State == succeeded:
 			return visit(c, false)
 		case c.Type == waitCheckpoint && m.isLapsed(j, c):

@@ -47,7 +47,7 @@ func (c *check) resumableJob(j *logv1.Job) error {
 	if m.rules < ResumeRules || r.Owner > j.Id || r.Parent >= originOf(j) || r.Depth > MaxChildDepth || (r.Depth == 0) != (r.Parent == 0) ||
 		r.Attached && (r.Parent == 0 || replaced) || len(r.Costs) > MaxAttemptCosts || r.Bytes < 0 ||
 		(r.Checkpoints > 0 || r.Bytes > 0) && (!r.Resumes || replaced || j.State == succeeded && m.rules < ReplayRules) ||
-		r.RewoundBy > j.Id || r.ValuesDropped && j.State != succeeded || len(r.Live.GetRunning()) > MaxRunningSteps ||
+		r.RewoundBy > j.Id || r.Packed > 0 && (j.State != succeeded || r.Checkpoints > 0) || len(r.Live.GetRunning()) > MaxRunningSteps ||
 		r.Live != nil && j.State != running && j.State != cancelled ||
 		r.Suspension != nil && (!r.Resumes || j.State != scheduled || IsBlocked(j) || j.Attempt == 0 || j.StartByMs != 0) {
 		return fmt.Errorf("job %d is %v, and has impossible checkpoints, children or costs", j.Id, j.State)
@@ -65,7 +65,11 @@ func (c *check) resumableJob(j *logv1.Job) error {
 		return nil
 	}
 	tally(d.checkpoints, ownerOf(j), int64(r.Checkpoints))
-	tally(d.bytes, ownerOf(j), r.Bytes)
+	if r.Packed > 0 {
+		tally(d.bytes, j.Id+packOwner, r.Bytes)
+	} else {
+		tally(d.bytes, ownerOf(j), r.Bytes)
+	}
 	tally(d.records, ownerOf(j), int64(r.Replay.GetRecords()))
 	tally(d.replayBytes, ownerOf(j), r.Replay.GetBytes())
 	tally(d.unfinished, originOf(j), int64(r.Children.GetUnfinished()))
@@ -113,10 +117,9 @@ func (c *check) checkResume() (err error) {
 		if one.Type < stepCheckpoint || one.Type > waitCheckpoint || checkCheckpoint(one.Type, one.Name, one.Value.Len()) != nil || one.Child > m.lastJob {
 			err = fmt.Errorf("job %d has an impossible checkpoint", one.Owner)
 		}
-		if m.isQueued(one.Owner, dropsValues) {
-			one = withoutValues(one)
-		}
-		if !m.isQueued(one.Owner, dropsCheckpoints) {
+		if isPack(one) {
+			tally(d.bytes, one.Owner, -sizeOf(one))
+		} else if !m.isQueued(one.Owner, dropsCheckpoints) {
 			tally(d.checkpoints, one.Owner, -1)
 			tally(d.bytes, one.Owner, -sizeOf(one))
 			g := growthOfSave{}.with(one, nil)

@@ -128,7 +128,7 @@ func (m *machine) retryFromStep(was *jobRec, r retryRequest) (uint64, *logv1.Ref
 
 // isForgottenChild reports whether a retry from a step has given up the current job of a child.
 func (f *facts) isForgottenChild(parent, child *logv1.Job) bool {
-	if originOf(child) > parent.Resume.GetRewoundBy() {
+	if originOf(child) > parent.Resume.GetRewoundBy() || parent.State == succeeded {
 		return false
 	}
 	c := f.checkpointOf(parent, childCheckpoint, child.Resume.GetName())

@@ -17,7 +17,6 @@ const (
 	concludes        = logv1.VisitKind_VISIT_KIND_CONCLUDE   // decides a retry that its repair could not complete
 	reviewsChildren  = logv1.VisitKind_VISIT_KIND_REVIEW_CHILDREN
 	dropsCheckpoints = logv1.VisitKind_VISIT_KIND_DROP_CHECKPOINTS // its origin is an owner
-	dropsValues      = logv1.VisitKind_VISIT_KIND_DROP_VALUES      // the same
 )
 
 type visit struct {
@@ -180,10 +179,6 @@ func (m *machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
 	case dropsCheckpoints:
 		deleted, done := m.deleteCheckpoints(v.origin, (until-m.batch.followed)*checkpointsPerWeight)
 		m.batch.followed += deleted / checkpointsPerWeight
-		return done
-	case dropsValues:
-		passed, done := m.deleteValues(v, (until-m.batch.followed)*checkpointsPerWeight)
-		m.batch.followed += passed / checkpointsPerWeight
 		return done
 	}
 	return true

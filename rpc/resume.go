@@ -247,7 +247,7 @@ func (s *server) listCheckpoints(ctx context.Context, r *v1.ListCheckpointsReque
 		case !ownJob(ctx, job) && (holder == "" || holder != caller.Name):
 			err = notYours(ctx, "job")
 		default:
-			if page.dropped = job.GetResume().GetValuesDropped(); r.GetKept() || job.GetState() != logv1.State_STATE_SUCCEEDED {
+			if page.dropped = job.GetResume().GetPacked() > 0; r.GetKept() || job.GetState() != logv1.State_STATE_SUCCEEDED {
 				m.ListCheckpoints(id, page.start(), page.add)
 			}
 			out, page.out.Index = page.out, m.AppliedIndex()

@@ -15,7 +15,7 @@ func addResume(out *v1.Job, r *logv1.Resume) {
 	out.Checkpoints, out.CheckpointOwner = r.GetCheckpoints()-out.ReplayRecords, cmp.Or(r.GetRewoundBy(), r.GetOwner())
 	switch out.FailedStep = r.GetFailedStep(); out.State {
 	case v1.JobState_JOB_STATE_SUCCEEDED: // programs of earlier releases expect none
-		out.KeptCheckpoints, out.Checkpoints, out.ReplayRecords = r.GetCheckpoints(), 0, 0
+		out.KeptCheckpoints, out.Checkpoints, out.ReplayRecords = r.GetCheckpoints()+r.GetPacked(), 0, 0
 	case v1.JobState_JOB_STATE_RUNNING:
 		for _, step := range r.GetLive().GetRunning() {
 			out.RunningSteps = append(out.RunningSteps, StartedStepAnswer(step))

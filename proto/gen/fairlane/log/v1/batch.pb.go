@@ -2951,8 +2951,9 @@ type Resume struct {
 	FailedStep string       `protobuf:"bytes,22,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
 	// rewound_by is the latest retry since the owner that began from a step.
 	RewoundBy uint64 `protobuf:"varint,23,opt,name=rewound_by,json=rewoundBy,proto3" json:"rewound_by,omitempty"`
-	// values_dropped: the job has succeeded, and bytes excludes the values and output of its checkpoints.
-	ValuesDropped bool `protobuf:"varint,24,opt,name=values_dropped,json=valuesDropped,proto3" json:"values_dropped,omitempty"`
+	// packed counts the checkpoints that a succeeded job keeps without their values. checkpoints is then 0,
+	// and bytes measures the packs.
+	Packed        uint32 `protobuf:"varint,24,opt,name=packed,proto3" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3120,11 +3121,11 @@ func (x *Resume) GetRewoundBy() uint64 {
 	return 0
 }
 
-func (x *Resume) GetValuesDropped() bool {
+func (x *Resume) GetPacked() uint32 {
 	if x != nil {
-		return x.ValuesDropped
+		return x.Packed
 	}
-	return false
+	return 0
 }
 
 type LiveAttempt struct {
@@ -12161,7 +12162,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\xe0\x05\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\xd1\x05\n" +
 	"\x06Resume\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
 	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
@@ -12188,8 +12189,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vfailed_step\x18\x16 \x01(\tR\n" +
 	"failedStep\x12\x1d\n" +
 	"\n" +
-	"rewound_by\x18\x17 \x01(\x04R\trewoundBy\x12%\n" +
-	"\x0evalues_dropped\x18\x18 \x01(\bR\rvaluesDropped\"\xb6\x01\n" +
+	"rewound_by\x18\x17 \x01(\x04R\trewoundBy\x12\x16\n" +
+	"\x06packed\x18\x18 \x01(\rR\x06packed\"\xb6\x01\n" +
 	"\vLiveAttempt\x126\n" +
 	"\arunning\x18\x01 \x03(\v2\x1c.fairlane.log.v1.StartedStepR\arunning\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x124\n" +

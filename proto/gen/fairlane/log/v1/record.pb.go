@@ -459,24 +459,21 @@ const (
 	VisitKind_VISIT_KIND_RELEASE_MEMBERS  VisitKind = 7
 	VisitKind_VISIT_KIND_REVIEW_CHILDREN  VisitKind = 8
 	VisitKind_VISIT_KIND_DROP_CHECKPOINTS VisitKind = 9
-	// Since rules 10.
-	VisitKind_VISIT_KIND_DROP_VALUES VisitKind = 10
 )
 
 // Enum value maps for VisitKind.
 var (
 	VisitKind_name = map[int32]string{
-		0:  "VISIT_KIND_UNSPECIFIED",
-		1:  "VISIT_KIND_ANNOUNCE",
-		2:  "VISIT_KIND_RELEASE",
-		3:  "VISIT_KIND_CANCEL",
-		4:  "VISIT_KIND_NEEDS",
-		5:  "VISIT_KIND_DEPENDENTS",
-		6:  "VISIT_KIND_CONCLUDE",
-		7:  "VISIT_KIND_RELEASE_MEMBERS",
-		8:  "VISIT_KIND_REVIEW_CHILDREN",
-		9:  "VISIT_KIND_DROP_CHECKPOINTS",
-		10: "VISIT_KIND_DROP_VALUES",
+		0: "VISIT_KIND_UNSPECIFIED",
+		1: "VISIT_KIND_ANNOUNCE",
+		2: "VISIT_KIND_RELEASE",
+		3: "VISIT_KIND_CANCEL",
+		4: "VISIT_KIND_NEEDS",
+		5: "VISIT_KIND_DEPENDENTS",
+		6: "VISIT_KIND_CONCLUDE",
+		7: "VISIT_KIND_RELEASE_MEMBERS",
+		8: "VISIT_KIND_REVIEW_CHILDREN",
+		9: "VISIT_KIND_DROP_CHECKPOINTS",
 	}
 	VisitKind_value = map[string]int32{
 		"VISIT_KIND_UNSPECIFIED":      0,
@@ -489,7 +486,6 @@ var (
 		"VISIT_KIND_RELEASE_MEMBERS":  7,
 		"VISIT_KIND_REVIEW_CHILDREN":  8,
 		"VISIT_KIND_DROP_CHECKPOINTS": 9,
-		"VISIT_KIND_DROP_VALUES":      10,
 	}
 )
 
@@ -5135,9 +5131,11 @@ func (x *RepairRecord) GetRefusal() *Refusal {
 // CheckpointRecord is a step, a cursor, a child, a signal, an error or a wait of a job. Since rules 9.
 type CheckpointRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Owner uint64                 `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
-	Type  CheckpointType         `protobuf:"varint,2,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
-	Name  string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// owner is 2^63 plus the ID of a succeeded job for a pack, since rules 10. Its value is then a sequence
+	// of records, each after its length, and its type and name are those of the last.
+	Owner uint64         `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Type  CheckpointType `protobuf:"varint,2,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
+	Name  string         `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// value is the kind of a child.
 	Value   []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
 	SavedMs int64  `protobuf:"varint,5,opt,name=saved_ms,json=savedMs,proto3" json:"saved_ms,omitempty"`
@@ -6007,7 +6005,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x12TICK_REASON_EDITED\x10\v\x12\x1c\n" +
 	"\x18TICK_REASON_MIN_INTERVAL\x10\f\x12\x17\n" +
 	"\x13TICK_REASON_REFUSED\x10\r\x12\x15\n" +
-	"\x11TICK_REASON_NEWER\x10\x0e*\xb6\x02\n" +
+	"\x11TICK_REASON_NEWER\x10\x0e*\x9a\x02\n" +
 	"\tVisitKind\x12\x1a\n" +
 	"\x16VISIT_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VISIT_KIND_ANNOUNCE\x10\x01\x12\x16\n" +
@@ -6018,9 +6016,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x13VISIT_KIND_CONCLUDE\x10\x06\x12\x1e\n" +
 	"\x1aVISIT_KIND_RELEASE_MEMBERS\x10\a\x12\x1e\n" +
 	"\x1aVISIT_KIND_REVIEW_CHILDREN\x10\b\x12\x1f\n" +
-	"\x1bVISIT_KIND_DROP_CHECKPOINTS\x10\t\x12\x1a\n" +
-	"\x16VISIT_KIND_DROP_VALUES\x10\n" +
-	"*a\n" +
+	"\x1bVISIT_KIND_DROP_CHECKPOINTS\x10\t*a\n" +
 	"\n" +
 	"RetryScope\x12\x1b\n" +
 	"\x17RETRY_SCOPE_UNSPECIFIED\x10\x00\x12!\n" +
