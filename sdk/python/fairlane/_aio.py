@@ -84,6 +84,17 @@ class AsyncJob(Generic[R]):
         """Explain why the job is waiting and what would let it start."""
         return await self._client._operations.why(self.id)
 
+    async def position(self) -> int | None:
+        """Return how many pending jobs are ahead of this one in its queue, so 0 means that it is next.
+
+        Returns None if the job is not in line: it is not pending, or something keeps it out, which ``why`` explains.
+        """
+        return await self._client._operations.position(self.id)
+
+    async def current(self) -> AsyncJob[R]:
+        """Return the job's latest retry, or the job itself. This follows a stored ID after a retry or a repair."""
+        return AsyncJob(self._client, await self._client._operations.current(self.id), self._result)
+
     async def cancel(self) -> bool:
         """Cancel the job and, if it has any, its members and children. Return False if it had already finished."""
         return await self._client._operations.cancel(self.id)
@@ -103,15 +114,16 @@ class AsyncJob(Generic[R]):
             for result in cursor.take(await self._client._operations.prerequisites(self.id, cursor.after)):
                 yield result
 
-    async def retry(self, call: TaskCall[R] | None = None, *, fresh: bool = False) -> AsyncJob[R]:
+    async def retry(self, call: TaskCall[R] | None = None, *, fresh: bool = False, from_step: str | None = None) -> AsyncJob[R]:
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
         The job keeps its options, so enqueue middleware does not run. In a chain or batch, the new job takes this one's
         place. If a retry is already there, and is unfinished or has succeeded, it is returned as ``deduplicated``.
         The new job keeps this one's checkpoints, unless ``fresh`` is true or the arguments are replaced.
+        ``from_step`` names a step or a signal: the new job forgets that one and what was saved after it.
         """
-        current = await self._client._operations.retry(self.id, call, fresh)
+        current = await self._client._operations.retry(self.id, call, fresh, from_step)
         return AsyncJob(self._client, current.id, self._result, current.deduplicated)
 
     async def repair(self) -> AsyncJob[R]:
@@ -156,7 +168,7 @@ class AsyncJob(Generic[R]):
         return await signal(self._client._operations, self.id, name, value)
 
     async def checkpoints(self, *, values: bool = False) -> list[CheckpointInfo]:
-        """Return the job's steps, cursors, children and signals, by type and name. A job that has succeeded has none."""
+        """Return the job's steps, cursors, children and signals, by type and name. A success drops their values by default."""
         return await checkpoints(self._client._operations, self.id, values)
 
     async def attempts(self) -> list[AttemptInfo]:

@@ -105,6 +105,17 @@ class Job(Generic[R]):
         """Explain why the job is waiting and what would let it start."""
         return run(self._client._operations.why(self.id))
 
+    def position(self) -> int | None:
+        """Return how many pending jobs are ahead of this one in its queue, so 0 means that it is next.
+
+        Returns None if the job is not in line: it is not pending, or something keeps it out, which ``why`` explains.
+        """
+        return run(self._client._operations.position(self.id))
+
+    def current(self) -> Job[R]:
+        """Return the job's latest retry, or the job itself: ``job.current().wait()`` follows a stored ID after a retry or a repair."""
+        return Job(self._client, run(self._client._operations.current(self.id)), self._result)
+
     def cancel(self) -> bool:
         """Cancel the job and, if it has any, its members and children. Return False if it had already finished."""
         return run(self._client._operations.cancel(self.id))
@@ -123,15 +134,16 @@ class Job(Generic[R]):
         while cursor.after is not None:
             yield from cursor.take(run(self._client._operations.prerequisites(self.id, cursor.after)))
 
-    def retry(self, call: TaskCall[R] | None = None, *, fresh: bool = False) -> Job[R]:
+    def retry(self, call: TaskCall[R] | None = None, *, fresh: bool = False, from_step: str | None = None) -> Job[R]:
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
         The job keeps its options, so enqueue middleware does not run. In a chain or batch, the new job takes this one's
         place. If a retry is already there, and is unfinished or has succeeded, it is returned as ``deduplicated``.
         The new job keeps this one's checkpoints, unless ``fresh`` is true or the arguments are replaced.
+        ``from_step`` names a step or a signal: the new job forgets that one and what was saved after it.
         """
-        current = run(self._client._operations.retry(self.id, call, fresh))
+        current = run(self._client._operations.retry(self.id, call, fresh, from_step))
         return Job(self._client, current.id, self._result, current.deduplicated)
 
     def repair(self) -> Job[R]:
@@ -176,7 +188,7 @@ class Job(Generic[R]):
         return run(signal(self._client._operations, self.id, name, value))
 
     def checkpoints(self, *, values: bool = False) -> list[CheckpointInfo]:
-        """Return the job's steps, cursors, children and signals, by type and name. A job that has succeeded has none."""
+        """Return the job's steps, cursors, children and signals, by type and name. A success drops their values by default."""
         return run(checkpoints(self._client._operations, self.id, values))
 
     def attempts(self) -> list[AttemptInfo]:

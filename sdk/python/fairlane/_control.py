@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from ._errors import FairlaneError, InvalidArgument
-from ._messages import _json, enum_word
+from ._messages import StartedStep, _json, enum_word, read
 from ._options import encode, moment
 from ._options_gen import JOB, Duration
 
@@ -40,6 +40,8 @@ class AttemptInfo:
     """The cluster keeps only the start of the error, or none of it."""
     cost: int | None = _json("cost", int)
     """What the attempt reported with ``set_cost``, if anything."""
+    failed_step: StartedStep | None = _json("failedStep", lambda message: read(StartedStep, message))
+    """The step in which the attempt failed, timed out, was lost or was cancelled."""
 
     @property
     def duration(self) -> timedelta | None:

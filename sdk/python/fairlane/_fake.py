@@ -45,7 +45,7 @@ from ._middleware import Middleware
 from ._network._config import Config
 from ._network._core import Message, dump, from_bytes
 from ._network._http import clock, run
-from ._operations import REPAIRS, Operations
+from ._operations import TIMELINES, Operations
 from ._options import duration
 from ._options_gen import Duration
 from ._results import LIST_PREREQUISITES, decode_page, page_request
@@ -80,7 +80,7 @@ class FakeCore:
     """Has jobs and no workers. A job runs when somebody waits for it, or when it is enqueued, without its delays."""
 
     io = None
-    nodes = SimpleNamespace(format_version=REPAIRS)
+    nodes = SimpleNamespace(format_version=TIMELINES)
 
     def __init__(self, tasks: Sequence[Task[Any, Any]], config: Config, *, eager: bool, on_loop: bool) -> None:
         self.tasks = {task.kind: task for task in tasks}
@@ -108,6 +108,8 @@ class FakeCore:
             return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
         if message.get("repair"):
             raise unsupported("repairs")
+        if "fromStep" in message:
+            raise unsupported("a retry from a step")
         job = self._job(message["id"]) if "id" in message else {}
         if method.endswith(("/Cancel", "/UpdateJob")) and self._clock.is_early(job, 0):
             raise unsupported(f"changing job {job['id']}, which it ran without its delay")

@@ -41,6 +41,12 @@ class JobFilter(TypedDict, total=False):
     """Only the members of this batch."""
     parent: JobRef
     """Only the children of this job."""
+    suspended: Literal[True]
+    """Only jobs that wait for children, a signal or a sleep."""
+    signal: str
+    """Only suspended jobs that wait for the signal with this name."""
+    not_retried: Literal[True]
+    """Only jobs that have no manual retry."""
 
 
 _SEARCHES = {
@@ -49,6 +55,9 @@ _SEARCHES = {
     "worker": "worker",
     "error_contains": "errorContains",
     "retrying": "retrying",
+    "suspended": "suspended",
+    "signal": "signal",
+    "not_retried": "notRetried",
 }
 
 
@@ -56,7 +65,7 @@ def _search_value(name: str, value: Any) -> Any:
     """Validate a search. The cluster ignores an empty one, and would return unrelated jobs."""
     if name == "ids":
         valid, expected = isinstance(value, Collection) and not isinstance(value, (str, bytes)), "a non-empty list of job IDs"
-    elif name == "retrying":
+    elif name in ("retrying", "suspended", "not_retried"):
         valid, expected = value is True, "True"
     else:
         valid, expected = isinstance(value, str), "a non-empty string"

@@ -131,6 +131,14 @@ class Suspension:
     """The name of the sleep that ends first."""
 
 
+@dataclass(frozen=True)
+class StartedStep:
+    """A step that is running, or in which an attempt ended."""
+
+    name: str = _json("name", str, "")
+    started: datetime | None = _json("startedMs", moment)
+
+
 def _costs(message: Mapping[str, Any]) -> dict[int, int]:
     return dict(sorted((int(attempt), int(cost)) for attempt, cost in message.items()))
 
@@ -212,7 +220,7 @@ class JobInfo:
     checkpoints: int = _json("checkpoints", int, 0)
     """The number of stored steps, cursors, children and signals."""
     checkpoint_owner: int = _json("checkpointOwner", int, 0)
-    """The latest retry in the job's place that started without checkpoints, or 0. In a handler, it has a random offset."""
+    """The latest retry in the job's place that was fresh or began from a step, or 0. In a handler, it has a random offset."""
     children: Children | None = _json("children", lambda message: read(Children, message))
     """The counts of a job that has enqueued a child."""
     suspension: Suspension | None = _json("suspension", lambda message: read(Suspension, message))
@@ -223,6 +231,13 @@ class JobInfo:
     """The sum of the costs that the job's attempts reported, or None if none did."""
     attempt_costs: Mapping[int, int] = field(default_factory=dict, metadata={"json": "attemptCosts", "read": _costs})
     """The latest 32 reported costs, by attempt number."""
+    running_steps: tuple[StartedStep, ...] = _json("runningSteps", lambda steps: tuple(read(StartedStep, one) for one in steps), ())
+    """Up to 8 steps that have been running for at least a second, oldest first."""
+    failed_step: str = _json("failedStep", str, "")
+    """The step in which the latest unsuccessful attempt ended. It is empty outside a step, and once the job has succeeded."""
+    current_job: int = _json("currentJob", int, 0)
+    """The job's latest retry, also through retries of retries, or 0. ``current_state`` is the state of that job."""
+    current_state: str = _json("currentState", enum_word, "")
 
     @property
     def final(self) -> bool:

@@ -1,4 +1,4 @@
-"""Middleware: application code that runs around every enqueue and every handler."""
+"""Middleware: application code that runs around every enqueue, handler and step."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class OutgoingJob:
 
 
 class Middleware:
-    """Runs code around enqueues and handlers: ``Client(middleware=[Tenant()])``.
+    """Runs code around enqueues, handlers and steps: ``Client(middleware=[Tenant()])``.
 
     Override any of the methods, usually with ``@contextmanager``. The first middleware in the list is the outermost.
     Each one sees the original exception, and can raise another one instead. With ``processes=True`` it is pickled and
@@ -49,6 +49,10 @@ class Middleware:
     def around_async_handler(self, run: Run) -> AbstractAsyncContextManager[object]:
         """Wrap one attempt of an ``async def`` handler. The default uses ``around_handler``; override it to await something."""
         return _as_async(self.around_handler(run))
+
+    def around_step(self, run: Run, name: str) -> AbstractContextManager[object]:
+        """Wrap a step's function, in its thread or task, unless the step is replayed. If this suppresses an exception, None is saved."""
+        return nullcontext()
 
 
 @asynccontextmanager

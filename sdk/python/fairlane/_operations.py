@@ -30,6 +30,7 @@ from ._options_gen import QUEUE, QueueSettings
 from ._renewal import renew_objects, warn_not_renewed
 from ._requests import check_atomic, check_count, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
+from ._resumption._checkpoints import check_name
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -40,9 +41,17 @@ MARGIN = 2.0  # seconds after a wait's timeout in which its response can still a
 HINT = 3.0  # seconds after which a job that nobody can run is worth a word
 HINTS = 60.0  # seconds between two such words
 REPAIRS = 9  # the format version that has repairs, chains, callbacks and resumable jobs
+TIMELINES = 10  # the format version that has retries from a step, and the filters for suspended and retried jobs
 FORMING = 3.0  # seconds that a new or just upgraded cluster gets to raise its format version
 # What does not pass by itself.
 _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_KIND_QUEUE_PAUSED"}
+_FILTER_VERSIONS = {
+    "suspended": ("suspended", TIMELINES),
+    "signal": ("signal", TIMELINES),
+    "notRetried": ("not_retried", TIMELINES),
+    "parent": ("parent", REPAIRS),
+}
+_NEW_SETTINGS = {"coldStartMs": "cold_start", "keepStepValues": "keep_step_values"}
 _UNDECODED = "cannot decode job %d; returning the value as stored: %s"
 _GapChunk = Chunk  # release 246fb86 pickled a chunk after dropped output under this name
 
@@ -50,6 +59,13 @@ _GapChunk = Chunk  # release 246fb86 pickled a chunk after dropped output under 
 def fresh_field(fresh: bool) -> Message:
     """Return the field of a fresh retry. An older node would reject it even if it is false."""
     return {"fresh": True} if fresh else {}
+
+
+def _warned(answer: Message) -> Message:
+    """Log the warnings of a retry's response, and return it."""
+    for warning in answer.get("warnings", ()):
+        logger.warning("%s", warning)
+    return answer
 
 
 class Operations:
@@ -74,20 +90,38 @@ class Operations:
 
     async def require_repairs(self, feature: str) -> None:
         """Raise unless the cluster has repairs, chains and callbacks. An older node would ignore a dry run, and really retry."""
+        await self._require(feature, REPAIRS)
+
+    async def require_filter(self, selected: Message) -> None:
+        """Raise unless the cluster knows a filter's fields. An older node could ignore one, and select unrelated jobs."""
+        for field, (name, needed) in _FILTER_VERSIONS.items():
+            if field in selected:
+                await self._require(f"the filter {name}", needed)
+
+    async def _require(self, feature: str, needed: int) -> None:
         nodes, end = self.core.nodes, clock() + min(FORMING, self.timeout)
-        while nodes.format_version < REPAIRS:
+        while nodes.format_version < needed:
             status = await self.core.read("ClusterService/Status", {}, self._deadline())
             nodes.format_version = max(nodes.format_version, version := int(status.get("clusterRules", 0)))
-            if version >= REPAIRS:
+            if version >= needed:
                 return
-            if int(status.get("rules", 0)) < REPAIRS or clock() >= end:
+            if int(status.get("rules", 0)) < needed or clock() >= end:
                 raise FairlaneError(
                     "CLUSTER_TOO_OLD",
-                    f"{feature} needs format version {REPAIRS}, but the cluster is at format version {version}. Nothing was changed. "
+                    f"{feature} needs format version {needed}, but the cluster is at format version {version}. Nothing was changed. "
                     "Upgrade every node; fairlane cluster status shows their versions",
                     code="FL1109",
                 )
             await self.core.scope.sleep(0.1)
+
+    async def read_with(self, method: str, message: Message, newer: Message) -> Message:
+        """Read with ``newer`` fields, and again without them if an older node rejects those."""
+        try:
+            return await self.core.read(method, {**message, **newer}, self._deadline())
+        except FairlaneError as error:
+            if not is_unknown_field(error):
+                raise
+        return await self.core.read(method, message, self._deadline())
 
     def _encoded(self, job: Message) -> Message:
         job = self.payloads.encode_job(job)
@@ -215,6 +249,24 @@ class Operations:
         """Ask what a job waits for."""
         return read(Why, await self.core.read("JobService/Why", {"id": str(job)}, self._deadline()))
 
+    async def position(self, job: int) -> int | None:
+        """Ask how many jobs are ahead of a job in its queue's line."""
+        answer = await self.core.read("JobService/Why", {"id": str(job)}, self._deadline())
+        return next((int(line.get("ahead", 0)) for line in answer.get("lines", ()) if line.get("line") != "*"), None)
+
+    async def current(self, job: int) -> int:
+        """Find a job's latest retry that still exists, or else the job itself."""
+        found, following = 0, str(job)
+        while following:  # an older node returns the job itself
+            try:
+                answer = await self.read_with("JobService/Get", {"id": following}, {"current": True, "allowDropped": True})
+            except FairlaneError as error:
+                if found and error.reason == "UNKNOWN_JOB":
+                    break
+                raise
+            found, following = int(answer["job"]["id"]), answer["job"].get("retriedAs")
+        return found
+
     async def result(self, job: int, seconds: float | None, annotation: Any) -> Any:
         """Wait for a job and return its result as the annotated type; its failure is raised."""
         ended = await self._wait(job, seconds)
@@ -254,12 +306,19 @@ class Operations:
             page = await self.core.read(LIST_PREREQUISITES, page_request(job, after), self._deadline())
         return await self._transformed(lambda stored: decode_page(self.payloads, stored), page)
 
-    async def retry(self, job: int, call: TaskCall[Any] | None = None, fresh: bool = False) -> Added:
+    async def retry(self, job: int, call: TaskCall[Any] | None = None, fresh: bool = False, from_step: str | None = None) -> Added:
         """Run a job again that did not succeed, and return the new job, or the retry that already has its place."""
+        request = {"id": str(job), **fresh_field(fresh)}
+        if from_step is not None:
+            check_name("step", from_step)
+            if fresh or call is not None:
+                raise InvalidArgument("from_step keeps the earlier steps, but fresh and new arguments discard them; pass only one")
+            await self._require("a retry from a step", TIMELINES)
+            request["fromStep"] = from_step
         if call is None:
             if fresh:
                 await self.require_repairs("a fresh retry")
-            answer = await self.core.numbered("JobService/Retry", {"id": str(job), **fresh_field(fresh)}, self._deadline())
+            answer = _warned(await self.core.numbered("JobService/Retry", request, self._deadline()))
             return added(await renew_objects(self, answer))
         if not isinstance(call, TaskCall):
             raise InvalidArgument(f"retry was given a {type(call).__name__}; pass the new arguments as task.with_args(...)")
@@ -270,7 +329,7 @@ class Operations:
         if error := oversized(new):
             raise error
         payload = {"json": new["json"]} if "json" in new else {"data": new.get("data", "")}
-        return added(await self._control("RetryWithPayload", job, payload))
+        return added(_warned(await self._control("RetryWithPayload", job, payload)))
 
     async def _control(self, method: str, job: int, fields: Message) -> Message:
         with explaining_old_nodes():
@@ -292,8 +351,7 @@ class Operations:
 
     async def jobs(self, selected: Message, before: int) -> tuple[list[JobInfo], int]:
         """Read a page of jobs, newest first, and where the next one begins; 0: nowhere."""
-        if "parent" in selected:
-            await self.require_repairs("the filter parent")
+        await self.require_filter(selected)
         with explaining_old_nodes():
             answer = await self.core.read("JobService/List", {"filter": selected, "beforeId": str(before)}, self._deadline())
         return [read(JobInfo, one) for one in answer.get("jobs", [])], int(answer.get("nextBeforeId", 0))
@@ -301,8 +359,9 @@ class Operations:
     async def change_jobs(self, verb: str, selected: Message, **fields: Any) -> int:
         """Cancel, retry, update or delete many jobs, step by step, and give how many were changed."""
         service = "JobService" if verb in ("Cancel", "Retry") else "JobControlService"
-        if "parent" in selected or "fresh" in fields:
-            await self.require_repairs("a fresh retry" if "fresh" in fields else "the filter parent")
+        if "fresh" in fields:
+            await self.require_repairs("a fresh retry")
+        await self.require_filter(selected)
         if verb == "Retry":
             warn_not_renewed(self)
         changed, before, refused = 0, "0", None
@@ -310,7 +369,7 @@ class Operations:
             # A step that is repeated passes over what it has changed.
             message = {"filter": selected, "beforeId": before, "limit": STEP, **fields}
             with explaining_old_nodes():
-                answer = await self.core.read(f"{service}/{verb}Many", message, self._deadline())
+                answer = _warned(await self.core.read(f"{service}/{verb}Many", message, self._deadline()))
             changed += int(answer.get("changed", 0))
             before, refused = answer.get("nextBeforeId", "0"), refused or answer.get("refused")
             # A refused retry usually means that there is no capacity for the remaining jobs either.
@@ -348,9 +407,10 @@ class Operations:
         try:
             answer = await self.core.numbered("QueueService/SetQueue", message, self._deadline(), keyed=True)
         except FairlaneError as error:
-            if not is_unknown_field(error) or "coldStartMs" not in error.metadata.get("field", ""):
+            setting = next((name for field, name in _NEW_SETTINGS.items() if field in error.metadata.get("field", "")), "")
+            if not is_unknown_field(error) or not setting:
                 raise
-            raise FairlaneError("CLUSTER_TOO_OLD", "the cluster does not support cold_start; upgrade every node", code="FL1109") from error
+            raise FairlaneError("CLUSTER_TOO_OLD", f"the cluster does not support {setting}; upgrade every node", code="FL1109") from error
         return read(QueueInfo, answer["queue"])
 
     async def pause_queue(self, name: str, pause: bool) -> None:

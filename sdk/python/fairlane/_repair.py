@@ -50,6 +50,7 @@ async def repair(operations: Operations, job: int) -> Added:
 async def repair_jobs(operations: Operations, selected: Message, dry_run: bool, limit: int) -> int:
     """Repair the matching jobs, ``limit`` in each request, and return the number of new jobs."""
     await operations.require_repairs("a repair")
+    await operations.require_filter(selected)
     if not dry_run:
         warn_not_renewed(operations)
     retried, before, refused = 0, "0", None

@@ -71,14 +71,14 @@ class Resumable:
         An exception and the output are saved too, and replayed as docs/features/replay.md describes. A crash before the
         commit repeats the call, so see ``step_key``.
         """
-        return _steps.Step(self._blocking("step"), name, function, args, kwargs).run()
+        return _steps.Step(self, self._blocking("step"), name, function, args, kwargs).run()
 
     def step_as(self, type: type[T], name: str, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Like ``step``, with ``type`` in place of the function's return annotation: ``run.step_as(Place, "ask", lambda: ...)``."""
-        return _steps.Step(self._blocking("step_as"), name, function, args, kwargs, type).run()
+        return _steps.Step(self, self._blocking("step_as"), name, function, args, kwargs, type).run()
 
     def step_key(self, name: str) -> str:
-        """Return an idempotency key for a step's provider. It is the same in every attempt and retry, except in a fresh retry."""
+        """Return an idempotency key for a step's provider. Only a retry with ``fresh`` or ``from_step`` changes it."""
         check_name("step", name)
         return f"{self.job.checkpoint_owner or self.job.origin or self.job.id}:{name}"
 
@@ -145,6 +145,7 @@ class AsyncRun:
     """``run.aio``: the methods of Run with the same names, as coroutines. A cancellation waits for the request in flight."""
 
     def __init__(self, run: Resumable) -> None:
+        self._run = run
         self._resume = run._resuming()
         self._family = run._family(self._resume)
 
@@ -154,11 +155,11 @@ class AsyncRun:
     async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """See ``Run.step``. The function runs on the event loop; for one that blocks, use ``step(name, asyncio.to_thread, function)``."""
-        return await _steps.Step(self._resume, name, function, args, kwargs).run_async()
+        return await _steps.Step(self._run, self._resume, name, function, args, kwargs).run_async()
 
     async def step_as(self, type: type[T], name: str, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """See ``Run.step_as``."""
-        return await _steps.Step(self._resume, name, function, args, kwargs, type).run_async()
+        return await _steps.Step(self._run, self._resume, name, function, args, kwargs, type).run_async()
 
     async def save(self, name: str, value: object) -> None:
         """See ``Run.save``."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ._control import explaining_old_nodes
 from ._conversion._payloads import Payloads
 from ._messages import _json, _value, read
-from ._network._core import Message, from_bytes
+from ._network._core import Message, from_bytes, logger
 from ._options import moment
 from ._resumption._checkpoints import LIST, PAGE, SIGNAL_JOB, check_name
 from ._resumption._cursors import encode
@@ -45,6 +45,10 @@ class CheckpointInfo:
     """The signal did not arrive in time."""
     by: str = _json("by", str, "")
     """Who sent the signal."""
+    cost: int = _json("cost", int, 0)
+    """What the attempt reported between its previous step and the save of this one."""
+    value_dropped: bool = _json("valueDropped", bool, False)
+    """The value was deleted when the job succeeded. A queue with ``keep_step_values`` keeps it."""
 
 
 async def signal(operations: Operations, job: int, name: str, value: Any) -> bool:
@@ -56,7 +60,10 @@ async def signal(operations: Operations, job: int, name: str, value: Any) -> boo
         stored = await operations._transformed(lambda data: operations.payloads.encode_checkpoint(data, f"signal {name!r}"), plain)
         message["data"] = from_bytes(stored)
     with explaining_old_nodes():
-        return bool((await operations.core.numbered(SIGNAL_JOB, message, operations._deadline(), keyed=True)).get("stored"))
+        answer = await operations.core.numbered(SIGNAL_JOB, message, operations._deadline(), keyed=True)
+    if answer.get("warning"):
+        logger.warning("%s", answer["warning"])
+    return bool(answer.get("stored"))
 
 
 async def checkpoints(operations: Operations, job: int, values: bool) -> list[CheckpointInfo]:
@@ -65,7 +72,7 @@ async def checkpoints(operations: Operations, job: int, values: bool) -> list[Ch
     message = {"id": str(job), "values": bool(values), "limit": PAGE, "after": ""}
     while True:
         with explaining_old_nodes():
-            page = await operations.core.read(LIST, message, operations._deadline())
+            page = await operations.read_with(LIST, message, {"kept": True})
         listed += page.get("checkpoints", ())
         if not page.get("nextAfter"):
             break

@@ -13,6 +13,7 @@ from fairlane import Client, Task
 
 APPLICATION = """
     import os
+    from concurrent.futures import ThreadPoolExecutor
     from opentelemetry import baggage, context, trace
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExporter
@@ -27,19 +28,28 @@ APPLICATION = """
     client = Client(middleware=[Tracing()])
 
     @task("leaf", queue=os.environ["QUEUE"])
-    def leaf() -> None: ...
+    def leaf(run: Run) -> None:
+        def in_thread(name, function):
+            with ThreadPoolExecutor() as pool:
+                pool.submit(run.step, name, function).result()
+
+        in_thread("outer", lambda: in_thread("inner", lambda: tracer.start_span("call").end()))
 
     @task("nap", queue=os.environ["QUEUE"])
     async def nap(text: str, run: Run) -> list:
         if run.attempt == 1:
             raise Snooze(0)
+        await run.aio.step("once", int)
         await run.aio.wait_for([await run.aio.enqueue("child", leaf)])
         with tracer.start_as_current_span("inside"):
             return [sorted(run.job.trace), dict(baggage.get_all())]
 
     @task("fail", queue=os.environ["QUEUE"], max_attempts=1)
-    def fail(text: str) -> None:
-        raise KeyError(text)
+    def fail(text: str, run: Run) -> None:
+        def look_up():
+            raise KeyError(text)
+
+        run.step("look up", look_up)
 
     if __name__ == "__main__":
         context.attach(baggage.set_baggage("secret", "hunter2"))
@@ -95,7 +105,13 @@ class TracingTest(ProgramTest):
         self.assertEqual(
             (suspended["attributes"]["fairlane.job.interrupted_by"], suspended["status"]["status_code"]), ("Suspended", "UNSET")
         )
-        (send_child,) = children(suspended)
+        send_child, once = sorted(children(suspended), key=lambda span: span["name"])
+        self.assertEqual((once["name"], once["kind"]), ("step once", "SpanKind.INTERNAL"))
+        self.assertEqual(once["attributes"], {"fairlane.step.name": "once"})
+        (span,) = children(send_child)
+        for name in ("step outer", "step inner", "call"):
+            (span,) = children(span)
+            self.assertEqual(span["name"], name)
         self.assertEqual([span["attributes"]["fairlane.job.kind"] for span in children(send_child)], ["leaf"])
         self.assertEqual([span["name"] for span in children(done)], ["inside"])
 
@@ -104,6 +120,8 @@ class TracingTest(ProgramTest):
         (failed,) = children(batch)
         self.assertEqual((failed["status"]["status_code"], failed["attributes"]["error.type"]), ("ERROR", "KeyError"))
         self.assertIn("raise KeyError(text)", failed["events"][0]["attributes"]["exception.stacktrace"])
+        (step,) = children(failed)
+        self.assertEqual((step["status"]["status_code"], step["attributes"]["error.type"]), ("ERROR", "KeyError"))
 
     def test_in_threads(self):
         self.check()

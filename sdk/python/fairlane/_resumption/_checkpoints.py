@@ -190,6 +190,9 @@ class Checkpoints(ABC):
         """Stop counting a step. This sends no request."""
         raise NotImplementedError
 
+    def note_step(self, step: int, name: str = "", ancestors: Sequence[int] = ()) -> None:  # noqa: B027
+        """Note that a step's function starts or, without a name, has ended. This does not block."""
+
     def _stamp(self) -> Message:
         return {"sequence": str(next(self._sequence))}
 

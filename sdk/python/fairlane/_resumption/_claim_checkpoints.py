@@ -6,17 +6,20 @@ import contextlib
 import functools
 import math
 import threading
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from .._control import explaining_old_nodes
 from .._errors import FairlaneError
 from .._network._core import ATTEMPT, Call, Message, Scope
 from .._network._http import clock, run
-from .._run import Cancelled, ClaimLost, Draining
+from .._run import Cancelled, ClaimLost, Draining, Stopped
 from .._workers._lease import Claim, State
 from ._checkpoints import AWAIT, ENQUEUE, LIST, SAVE, Checkpoints
 from ._child_requests import QUOTA_REASONS
 from ._grants import Grants
+from ._running_steps import RunningSteps
+from ._threads import in_thread
 
 if TYPE_CHECKING:
     from .._workers._session import Session
@@ -40,6 +43,8 @@ class ClaimCheckpoints(Checkpoints):
         self._confirming = threading.Lock()
         self._must_release = False  # the cluster has no space for another step
         self.grants = Grants(claim, self._sequence)
+        self._running = RunningSteps()
+        self._reporting = False  # a report of the running steps is in flight
 
     def _is_confirmed(self) -> bool:
         return clock() - self._confirmed < self._claim.lease / 3
@@ -79,7 +84,31 @@ class ClaimCheckpoints(Checkpoints):
         self.grants.leave(step)
 
     def _stamp(self) -> Message:
-        return self.grants.stamp()
+        # After a stop, the cluster keeps its list, so that it can name the step that was interrupted.
+        return self._running.stamp(self.grants.stamp) if self._replay and not self._claim.why else self.grants.stamp()
+
+    def note_step(self, step: int, name: str = "", ancestors: Sequence[int] = ()) -> None:
+        self._running.note(step, name, ancestors)
+
+    def report_steps(self) -> float:
+        """Report newly slow steps in the background, and return the seconds until the next may be due. Only one thread calls this."""
+        if self._reporting or not self._replay or self._claim.why:
+            return math.inf
+        if delay := self._running.due_in():
+            return delay
+        self._reporting = True
+        try:
+            in_thread(self._send_report)
+        except RuntimeError:  # the process cannot start another thread
+            self._reporting = False
+        return math.inf
+
+    def _send_report(self) -> None:
+        try:
+            with contextlib.suppress(FairlaneError, Stopped):
+                self.exchange({})
+        finally:
+            self._reporting = False
 
     def exchange(self, fields: Message) -> Message:
         if self._session.draining:

@@ -31,6 +31,10 @@ class PipeCheckpoints:
         """Return False, because every other call waits for the worker."""
         return False
 
+    def note_step(self, *args: Any) -> None:
+        """Tell the worker without waiting for it. The pipe keeps this ahead of the step's save."""
+        self._send("step", *args)
+
     def _call(self, method: str, *args: Any) -> Any:
         number = next(self._numbers)
         response = self._waiting[number] = queue.SimpleQueue[Any]()

@@ -9,7 +9,7 @@ import json
 import math
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .._conversion._values import ValueChangedWarning, caller_level
 from .._errors import FairlaneError, InvalidArgument, permanent
@@ -21,6 +21,10 @@ from ._operation import Operation, until_done
 from ._resume import POLL, Resume
 from ._transcript import MAX_OUTPUT
 
+if TYPE_CHECKING:
+    from .._resumable import Resumable
+    from .._run import Run
+
 CANCEL_MARGIN = 1.0  # seconds by which the handler can be late in cancelling a step again
 
 
@@ -31,6 +35,7 @@ class Step:
 
     def __init__(
         self,
+        owner: Resumable,
         resume: Resume,
         name: str,
         function: Callable[..., Any],
@@ -43,6 +48,7 @@ class Step:
                 function.close()
             problem = f"the step {name!r} was given a {type(function).__name__}; pass a function and its arguments: step(name, draw, text)"
             raise permanent(InvalidArgument(problem))
+        self._owner = cast("Run", owner)
         self._resume = resume
         self._sequencer = resume.sequencer
         self._name = name
@@ -229,10 +235,12 @@ class Step:
             self._sequencer.start(operation)
         began, value = clock(), None
         try:
-            with inside(operation):
-                value = self._call()
-                if operation.loop and inspect.isawaitable(value):
-                    value = await value
+            self._note(self._name, [step.id for step in operation.ancestors()])
+            with inside(operation), contextlib.ExitStack() as stack:
+                for one in self._owner._middleware:
+                    stack.enter_context(one.around_step(self._owner, self._name))
+                returned = self._call()
+                value = await returned if operation.loop and inspect.isawaitable(returned) else returned
             if not operation.loop and inspect.iscoroutine(value):
                 value.close()
                 raise permanent(InvalidArgument(f"the function of the step {self._name!r} is async; use await run.aio.step(...)"))
@@ -240,12 +248,17 @@ class Step:
             self._error = error
         finally:
             operation.running = False
+            self._note()
             self._leave_limit()
         if operation.interrupted:  # the function has caught a suspension, so this outcome is not the step's
             raise resume.suspension.error() if resume.suspension else asyncio.CancelledError
         if self._error is None:
             resume.check_complete()
         await operation.call(self._save, value, clock() - began)
+
+    def _note(self, name: str = "", ancestors: Sequence[int] = ()) -> None:
+        with contextlib.suppress(RuntimeError):  # the function has forked, and this is the new process
+            self._resume.checkpoints.note_step(self._operation.id, name, ancestors)
 
     def _save(self, value: Any, seconds: float) -> None:
         resume, operation = self._resume, self._operation

@@ -273,17 +273,21 @@ class Claims:
         return claim.left() + (self._enforce_after if claim.outage_stop else 0)
 
     def watch(self) -> Iterable[Claim]:
-        """Give claims whose handlers must stop, since no sign came from the cluster for three quarters of the lease."""
+        """Give claims whose handlers must stop, since no sign came from the cluster for three quarters of the lease.
+
+        This also starts the reports of slow steps. It looks every second, so it sees each step before that is due.
+        """
         looked = clock()
         while True:
             nap = 0.0
+            reports = [output.report_steps() for claim in self.listed() if claim.state is State.HELD and (output := claim.output)]
             with self._lock:
                 if self.over:
                     return
                 running = [claim for claim in self._held.values() if claim.state is State.HELD and claim.started]
                 late = [claim for claim in running if self._due_in(claim) <= 0]
                 if not late:
-                    nap = min([LOOK, *map(self._due_in, running)])
+                    nap = min([LOOK, *reports, *map(self._due_in, running)])
                     self.changed.wait(nap)
                 beat = self._shortest_beat
                 self._shortest_beat = min([self._heartbeat, *(claim.beat for claim in self._held.values())])

@@ -167,6 +167,10 @@ class Output:
         """Return the claim's checkpoints."""
         return self._checkpoints or vars(self).setdefault("_checkpoints", ClaimCheckpoints(self._sender.session, self.claim))
 
+    def report_steps(self) -> float:
+        """See ``ClaimCheckpoints.report_steps``."""
+        return self._checkpoints.report_steps() if self._checkpoints else math.inf
+
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
         if within > 0:

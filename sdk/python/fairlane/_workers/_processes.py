@@ -352,6 +352,8 @@ class Pool:
                     claim.output.set_interval(*rest)
                 elif word == "cost":
                     claim.output.set_cost(*rest)
+                elif word == "step":
+                    claim.output.checkpoints().note_step(*rest)
                 elif word == "checkpoints":
                     serve(claim.output.checkpoints(), functools.partial(child.respond, word, claim), *rest)
                 elif word == "prerequisites":
