@@ -39,6 +39,10 @@ export interface Checkpoint {
   timedOut: boolean;
   /** Who sent a signal. */
   by?: string;
+  /** What the attempt reported between its previous step and the save of this one, if anything. */
+  cost?: number;
+  /** The value was deleted when the job succeeded. A queue with `keepStepValues` keeps it. */
+  valueDropped?: boolean;
 }
 
 /** Stored is a checkpoint as the API returns it. */
@@ -64,6 +68,8 @@ export interface Stored {
   output?: string;
   echoed?: boolean;
   retried?: boolean;
+  cost?: string;
+  valueDropped?: boolean;
 }
 
 /** StoredType includes the records for replays, which only workers list. */
@@ -137,12 +143,14 @@ export async function listCheckpoints(
   o: Cancel,
 ): Promise<Checkpoint[]> {
   const stored = await readCheckpoints((page) =>
-    client.read("ResumeService/ListCheckpoints", { id, values, ...page }, o).catch(explainOldNode),
+    client
+      .readWith("ResumeService/ListCheckpoints", { id, values, ...page }, { kept: true }, o)
+      .catch(explainOldNode),
   );
   const all: Checkpoint[] = [];
   for (const one of stored) {
     const checkpoint = checkpointOf(one);
-    if (values && checkpoint.type !== "child" && !checkpoint.timedOut) {
+    if (values && checkpoint.type !== "child" && !checkpoint.timedOut && !checkpoint.valueDropped) {
       o.signal?.throwIfAborted();
       const bytes = await client.payloads.openResult(fromBase64(one.value ?? ""));
       checkpoint.value = decodeValue(checkpoint.type, bytes);
@@ -167,6 +175,8 @@ function checkpointOf(m: Stored): Checkpoint {
     needsRetry: m.needsRetry === true,
     timedOut: m.timedOut === true,
     by: m.by,
+    cost: m.cost === undefined ? undefined : Number(m.cost),
+    valueDropped: m.valueDropped,
   });
 }
 
@@ -183,8 +193,9 @@ export async function sendSignal(
     payload = payloadOf(value, (loss) => client.warn(...describeLoss("a signal", loss)), "value");
   const sealed = await client.unlessAborted(client.payloads.sealJob(payload, true, inlineBytes), o);
   checkValueSize(what, payloadBytes(sealed));
-  const { stored } = await client
-    .change<{ stored?: boolean }>("ResumeService/SignalJob", { id, name, ...sealed }, o)
+  const { stored, warning } = await client
+    .change<{ stored?: boolean; warning?: string }>("ResumeService/SignalJob", { id, name, ...sealed }, o)
     .catch(explainOldNode);
+  if (warning) client.logWarnings([warning]);
   return stored === true;
 }

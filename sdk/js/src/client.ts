@@ -14,7 +14,7 @@ import {
   type NewJob,
   type NewJobs,
 } from "./enqueue.js";
-import { FairlaneError, fromBody, reasonOf, type ErrorBody } from "./errors.js";
+import { FairlaneError, fromBody, isUnknownField, reasonOf, type ErrorBody } from "./errors.js";
 import { bulkFilter, filterNames, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Format } from "./format.js";
 import { jobId } from "./ids.js";
@@ -343,6 +343,21 @@ export class Client implements AsyncDisposable {
       );
   }
 
+  /** @internal readWith reads with `newer` fields, and again without them if an older node rejects those. */
+  async readWith(method: string, request: Json, newer: Json, o: Cancel): Promise<Json> {
+    try {
+      return await this.read(method, { ...request, ...newer }, o);
+    } catch (error) {
+      if (!(error instanceof FairlaneError && isUnknownField(error))) throw error;
+    }
+    return await this.read(method, request, o);
+  }
+
+  /** @internal logWarnings logs the warnings of a response. */
+  logWarnings(warnings: readonly string[] = []): void {
+    for (const warning of warnings) this.log("warn", `fairlane: ${warning}`);
+  }
+
   /** @internal seal applies the codec and the store. */
   async seal(jobs: Json[], o: Cancel): Promise<Json[]> {
     if (!this.payloads.active) return jobs.map((job) => this.payloads.plainJob(job));
@@ -374,7 +389,7 @@ export class Client implements AsyncDisposable {
   async *jobs(filter: JobFilter & Cancel = {}): AsyncGenerator<JobInfo, void, void> {
     checkContext(this.warn, filter, "filter", filterNames);
     const selected = wireFilter(filter);
-    if (selected["parent"]) await this.format.require("the filter parent", filter);
+    await this.format.requireFilter(selected, filter);
     for (let beforeId = "0"; ;) {
       const request = { filter: selected, beforeId, limit: 1000 };
       const page = await this.read<{ jobs?: Json[]; nextBeforeId?: string }>(
@@ -429,17 +444,19 @@ export class Client implements AsyncDisposable {
 
   private async many(method: string, filter: JobFilter & Cancel, fields?: Json): Promise<number> {
     const selected = bulkFilter(filter);
-    if (selected["parent"]) await this.format.require("the filter parent", filter);
+    await this.format.requireFilter(selected, filter);
     let changed = 0,
       refused: ErrorBody | undefined;
     for (let beforeId = "0"; ;) {
       const request = { filter: selected, beforeId, ...fields };
       // Sent again it skips what it has changed, so it needs no number.
-      const step = await this.read<{ changed?: string; nextBeforeId?: string; refused?: ErrorBody }>(
-        method,
-        request,
-        filter,
-      ).catch(explainOldNode);
+      const step = await this.read<{
+        changed?: string;
+        nextBeforeId?: string;
+        refused?: ErrorBody;
+        warnings?: string[];
+      }>(method, request, filter).catch(explainOldNode);
+      this.logWarnings(step.warnings);
       changed += Number(step.changed ?? 0);
       refused ??= step.refused;
       // A refused retry usually means that there is no capacity for the remaining jobs either.

@@ -1,6 +1,6 @@
 import { FairlaneError, invalid, reasonOf } from "./errors.js";
 import { checkNames, encodeJobOptions, flag, integer } from "./options.js";
-import { stateOf, type State } from "./types.js";
+import { startedStepOf, stateOf, type StartedStep, type State } from "./types.js";
 import type { Json } from "./wire.js";
 
 /** The changes to a scheduled or pending job. Set at most one of `runNow`, `delayMs` and `runAt`. */
@@ -50,6 +50,8 @@ export interface AttemptInfo {
   errorTruncated: boolean;
   /** What the attempt reported with `run.setCost`, if anything. */
   cost?: number;
+  /** The step in which the attempt failed, timed out, was lost or was cancelled. */
+  failedStep?: StartedStep;
 }
 
 export function wireUpdate(update: JobUpdate): Json {
@@ -93,6 +95,7 @@ export function attemptOf(m: Json): AttemptInfo {
     error: m["error"] as string | undefined,
     errorTruncated: m["errorTruncated"] === true,
     ...(m["cost"] !== undefined && { cost: Number(m["cost"]) }),
+    ...(m["failedStep"] !== undefined && { failedStep: startedStepOf(m["failedStep"] as Json) }),
   };
 }
 

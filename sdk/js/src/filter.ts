@@ -34,10 +34,27 @@ export interface JobFilter {
   batch?: JobRef;
   /** The children of this job. */
   parent?: JobRef;
+  /** Only jobs that wait for children, a signal or a sleep. */
+  suspended?: true;
+  /** Only suspended jobs that wait for the signal with this name. */
+  awaitedSignal?: string;
+  /** Only jobs that have no manual retry. */
+  notRetried?: true;
 }
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
-const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch", "parent"] as const;
+const searches = [
+  "ids",
+  "idempotencyKey",
+  "worker",
+  "errorContains",
+  "retrying",
+  "batch",
+  "parent",
+  "suspended",
+  "awaitedSignal",
+  "notRetried",
+] as const;
 const finishTimes = ["finishedFrom", "finishedBefore"] as const;
 const times = ["enqueuedFrom", "enqueuedBefore", ...finishTimes];
 export const filterNames = [...texts, ...searches, "states", "labels", ...times];
@@ -59,6 +76,13 @@ export function wireStates(given: unknown): string[] | undefined {
 /** wireFilter validates the filter of a list, in which an undefined field matches every job. */
 export function wireFilter(filter: JobFilter): Json {
   const { labels, enqueuedFrom, enqueuedBefore } = filter;
+  const { signal } = filter as { signal?: unknown };
+  if (signal && typeof signal === "string")
+    throw invalid(
+      "signal",
+      shown(signal),
+      "expected an AbortSignal; to match a signal's name, use awaitedSignal",
+    );
   const out: Json = { states: wireStates(filter.states) };
   for (const name of texts) out[name] = text(filter[name], name);
   if (labels) {
@@ -75,14 +99,16 @@ export function wireFilter(filter: JobFilter): Json {
     if (isEmpty(name, time)) throw unrestricted(name, time);
     out[name + "Ms"] = millis(time, name);
   }
-  for (const name of searches) if (filter[name] !== undefined) out[name] = search(name, filter[name]);
+  for (const name of searches)
+    if (filter[name] !== undefined)
+      out[name === "awaitedSignal" ? "signal" : name] = search(name, filter[name]);
   return out;
 }
 
 /** search rejects an empty value, for which the cluster would return unrelated jobs. */
 function search(name: (typeof searches)[number], value: unknown): unknown {
   if (isEmpty(name, value)) throw unrestricted(name, value);
-  if (name === "retrying") return flag(value, name);
+  if (name === "retrying" || name === "suspended" || name === "notRetried") return flag(value, name);
   if (name === "batch" || name === "parent") return idOf(value, name);
   if (name !== "ids") return text(value, name);
   if (!Array.isArray(value)) throw invalid(name, `of type ${tagOf(value)}`, "expected an array of job IDs");

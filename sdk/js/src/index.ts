@@ -43,6 +43,7 @@ export {
   type JobInfo,
   type Prerequisites,
   type Progress,
+  type StartedStep,
   type State,
   type Why,
 } from "./types.js";

@@ -1,4 +1,4 @@
-import { listCheckpoints, sendSignal, type Checkpoint } from "./checkpoints.js";
+import { checkName, listCheckpoints, sendSignal, type Checkpoint } from "./checkpoints.js";
 import { OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
 import {
@@ -12,7 +12,8 @@ import {
 } from "./control.js";
 import { checkContext } from "./context.js";
 import { draft } from "./enqueue.js";
-import { FairlaneError, invalid, JobError } from "./errors.js";
+import { FairlaneError, invalid, JobError, reasonOf } from "./errors.js";
+import { timelineFormat } from "./format.js";
 import { guardGaps } from "./gaps.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { flag } from "./options.js";
@@ -53,6 +54,36 @@ export class Job<R = unknown> {
   /** Explains why the job is waiting, and lists its history. */
   async why(o: Cancel = {}): Promise<Why> {
     return whyOf(await this.client.read("JobService/Why", { id: this.id }, o));
+  }
+
+  /**
+   * Returns how many pending jobs are ahead of this one in its queue, so 0 means that it is next. Returns undefined
+   * if the job is not in line: it is not pending, or something keeps it out, which `why` explains.
+   */
+  async position(o: Cancel = {}): Promise<number | undefined> {
+    checkContext(this.client.warn, o, "read");
+    const { lines = [] } = await this.client.read<{ lines?: Json[] }>("JobService/Why", { id: this.id }, o),
+      own = lines.find(({ line }) => line !== "*");
+    return own && Number(own["ahead"] ?? 0);
+  }
+
+  /**
+   * Returns the job's latest retry, or the job itself. It follows a stored ID after a retry or a repair:
+   *
+   *     const result = await (await client.job(id).current()).wait();
+   */
+  async current(o: Cancel = {}): Promise<Job<R>> {
+    checkContext(this.client.warn, o, "read");
+    const newer = { current: true, allowDropped: true },
+      get = async (id: unknown) =>
+        (await this.client.readWith("JobService/Get", { id }, newer, o))["job"] as Json;
+    let job = await get(this.id);
+    try {
+      while (job["retriedAs"]) job = await get(job["retriedAs"]); // an older node returns the job itself
+    } catch (error) {
+      if (reasonOf(error) !== "UNKNOWN_JOB") throw error; // otherwise the retry has been deleted
+    }
+    return new Job<R>(this.client, job["id"] as string, false, this.result);
   }
 
   /**
@@ -177,16 +208,24 @@ export class Job<R = unknown> {
    * Runs a failed, timed-out or cancelled job again as a new job, which takes its place in a chain or batch. If
    * a retry in that place is unfinished or has succeeded, it returns that one, with `deduplicated` set. The
    * retry inherits the job's checkpoints; `fresh` starts it without them, and cancels the unfinished children.
+   * `fromStep` names a step or a signal: the retry forgets that one and what was saved after it.
    */
-  async retry(o: Cancel & { fresh?: boolean } = {}): Promise<Job<R>> {
-    checkContext(this.client.warn, o, "write", ["fresh"]);
-    const fresh = flag(o.fresh, "fresh") || undefined;
+  async retry(o: Cancel & { fresh?: boolean; fromStep?: string } = {}): Promise<Job<R>> {
+    checkContext(this.client.warn, o, "write", ["fresh", "fromStep"]);
+    const fresh = flag(o.fresh, "fresh") || undefined,
+      { fromStep } = o;
+    if (fromStep !== undefined) {
+      checkName(fromStep, "step");
+      if (fresh) throw invalid("fromStep", "set with fresh", "fresh discards every step, so pass only one");
+      await this.client.format.require("a retry from a step", o, timelineFormat);
+    }
     if (fresh) await this.client.format.require("a fresh retry", o);
-    const { id, deduplicated } = await this.client.change<{ id: string; deduplicated?: boolean }>(
-      "JobService/Retry",
-      { id: this.id, fresh },
-      o,
-    );
+    const { id, deduplicated, warnings } = await this.client.change<{
+      id: string;
+      deduplicated?: boolean;
+      warnings?: string[];
+    }>("JobService/Retry", { id: this.id, fresh, fromStep }, o);
+    this.client.logWarnings(warnings);
     await renewObjects(this.client, id, o);
     return new Job<R>(this.client, id, deduplicated, this.result);
   }
@@ -219,7 +258,12 @@ export class Job<R = unknown> {
     const kind = (await this.stored(o))["kind"] as string | undefined; // another user's job shows none
     if (kind && kind !== job.task.kind)
       throw invalid("task", job.task.kind, `job ${this.id} has the kind ${kind}, so pass that task`);
-    const { id } = await this.control("RetryWithPayload", await this.client.sealedPayload(job, o), o);
+    const { id, warnings } = await this.control(
+      "RetryWithPayload",
+      await this.client.sealedPayload(job, o),
+      o,
+    );
+    this.client.logWarnings(warnings as string[] | undefined);
     return new Job(this.client, id as string, false, job.task.result ?? this.result);
   }
 
@@ -233,7 +277,7 @@ export class Job<R = unknown> {
     return await sendSignal(this.client, this.id, name, value, o);
   }
 
-  /** Lists the job's steps, cursors, children and signals, by type and name. They are deleted when it succeeds. */
+  /** Lists the job's steps, cursors, children and signals, by type and name. A success drops their values by default. */
   async checkpoints(o: Cancel & { values?: boolean } = {}): Promise<Checkpoint[]> {
     checkContext(this.client.warn, o, "read", ["values"]);
     return await listCheckpoints(this.client, this.id, flag(o.values, "values"), o);

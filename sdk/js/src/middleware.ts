@@ -16,7 +16,7 @@ export interface OutgoingJob {
 }
 
 /**
- * Runs code around enqueues and handlers. Each method must call `next` once, or throw. `next` rejects
+ * Runs code around enqueues, handlers and steps. Each method must call `next` once, or throw. `next` rejects
  * with the original error. The first middleware in a list is the outermost.
  *
  *     const tenant: Middleware = { aroundHandler: (run, next) => storage.run(run.user, next) };
@@ -26,14 +26,17 @@ export interface Middleware {
   aroundEnqueue?(jobs: readonly OutgoingJob[], next: () => Promise<void>): unknown;
   /** Wraps one attempt. If this catches the handler's error, the job succeeds without a result. */
   aroundHandler?(run: Run, next: () => Promise<void>): unknown;
+  /** Wraps a step's function, unless the step is replayed. If this catches its error, the step's value is undefined. */
+  aroundStep?(run: Run, name: string, next: () => Promise<void>): unknown;
 }
 
 /** Validates the option `middleware`. */
 export function checkMiddleware(given: readonly Middleware[] = []): readonly Middleware[] {
-  const want = "expected an array of objects with aroundEnqueue or aroundHandler, such as [tracing()]";
+  const want =
+    "expected an array of objects with aroundEnqueue, aroundHandler or aroundStep, such as [tracing()]";
   if (!Array.isArray(given)) throw invalid("middleware", "not an array", want);
   return (given as readonly Middleware[]).map((one, i) => {
-    const methods = [typeof one?.aroundEnqueue, typeof one?.aroundHandler];
+    const methods = [typeof one?.aroundEnqueue, typeof one?.aroundHandler, typeof one?.aroundStep];
     if (methods.includes("function") && methods.every((type) => type === "function" || type === "undefined"))
       return one;
     throw invalid(`middleware[${i}]`, "not a middleware", want);

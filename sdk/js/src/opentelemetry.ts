@@ -9,6 +9,7 @@ import {
   type Attributes,
   type Context,
   type Span,
+  type SpanOptions,
 } from "@opentelemetry/api";
 import { reasonOf } from "./errors.js";
 import type { Middleware } from "./middleware.js";
@@ -16,7 +17,7 @@ import type { TraceContext } from "./trace.js";
 import { isError } from "./values.js";
 
 /**
- * Creates a producer span for each enqueue call and a consumer span for each attempt, in one trace. It
+ * Creates a span for each enqueue call, each attempt and each step that runs, in one trace. It
  * uses the global tracer provider, and requires the package `@opentelemetry/api`.
  *
  *     const client = new Client({ middleware: [tracing()] });
@@ -44,6 +45,10 @@ export function tracing(): Middleware {
       };
       return inSpan("process", run.queue, attributes, extract(run.trace), next, run);
     },
+    aroundStep(run, name, next) {
+      const options = { kind: SpanKind.INTERNAL, attributes: { "fairlane.step.name": name } };
+      return traced(`step ${name}`, options, context.active(), next, run);
+    },
   };
 }
 
@@ -68,20 +73,28 @@ async function inSpan(
     kind: operation === "send" ? SpanKind.PRODUCER : SpanKind.CONSUMER,
     attributes: Object.fromEntries(Object.entries(all).filter(([, value]) => value)),
   };
-  await trace
-    .getTracer("fairlane")
-    .startActiveSpan(`${operation} ${queue}`.trim(), options, parent, async (span) => {
-      try {
-        await work(span);
-      } catch (error) {
-        const by = run && interruption(error, run.signal);
-        if (by) span.setAttribute("fairlane.job.interrupted_by", by);
-        else record(span, error);
-        throw error;
-      } finally {
-        span.end();
-      }
-    });
+  await traced(`${operation} ${queue}`.trim(), options, parent, work, run);
+}
+
+async function traced(
+  name: string,
+  options: SpanOptions,
+  parent: Context,
+  work: (span: Span) => Promise<void>,
+  run?: { signal: AbortSignal },
+): Promise<void> {
+  await trace.getTracer("fairlane").startActiveSpan(name, options, parent, async (span) => {
+    try {
+      await work(span);
+    } catch (error) {
+      const by = run && interruption(error, run.signal);
+      if (by) span.setAttribute("fairlane.job.interrupted_by", by);
+      else record(span, error);
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
 }
 
 /** interruption names an exception that is not a failure, as the other SDKs do. */

@@ -106,8 +106,9 @@ export class Queues {
       return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
     } catch (cause) {
       const unknown = cause instanceof FairlaneError && isUnknownField(cause) ? cause.metadata["field"] : "";
-      if (!unknown?.includes("coldStartMs")) throw cause;
-      const text = "the cluster does not support coldStartMs; upgrade every node";
+      const setting = ["coldStartMs", "keepStepValues"].find((one) => unknown?.includes(one));
+      if (!setting) throw cause;
+      const text = `the cluster does not support ${setting}; upgrade every node`;
       throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109", cause });
     }
   }

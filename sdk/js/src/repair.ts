@@ -56,6 +56,7 @@ export async function planRepair(client: Client, id: string, o: Cancel): Promise
 /** repairMany returns the number of new jobs. */
 export async function repairMany(client: Client, filter: Json, dryRun: boolean, o: Cancel): Promise<number> {
   await client.format.require("repair", o);
+  await client.format.requireFilter(filter, o);
   if (!dryRun) warnNotRenewed(client);
   let retried = 0,
     refused: FairlaneError | undefined;

@@ -54,6 +54,16 @@ export type ChildCounts = Pick<
   "total" | "unfinished" | "succeeded" | "failed" | "timedOut" | "cancelled"
 >;
 
+/** A step that is running, or in which an attempt ended. */
+export interface StartedStep {
+  name: string;
+  startedAt: Date;
+}
+
+export function startedStepOf(m: Json): StartedStep {
+  return { name: m["name"] as string, startedAt: new Date(Number(m["startedMs"] ?? 0)) };
+}
+
 /** The cluster's record of a job. 64-bit IDs are strings. */
 export interface JobInfo {
   id: string;
@@ -124,6 +134,9 @@ export interface JobInfo {
   fireTime?: Date;
   retryOf?: string;
   retriedAs?: string;
+  /** The ID and the state of the job's latest retry, also through retries of retries. */
+  currentJob?: string;
+  currentState?: State;
   /** The ID of the newer debounced job with the same unique key. This job starts no further attempt. */
   supersededBy?: string;
   /** In a child, the first ID of the job that enqueued it, and the name that it gave the child. */
@@ -135,6 +148,10 @@ export interface JobInfo {
   failedChild?: string;
   /** The number of the job's steps, cursors, children and signals, if it has any. */
   checkpoints?: number;
+  /** Up to 8 steps that have been running for at least a second, oldest first, if there are any. */
+  runningSteps?: StartedStep[];
+  /** The step in which the latest unsuccessful attempt ended, until the job succeeds. */
+  failedStep?: string;
   /** Set while the job waits for signals, a sleep, or else its children. `dueAt` is the earliest deadline. */
   suspension?: { signal?: string; otherSignals?: string[]; sleep?: string; since: Date };
   /** The sum of the costs that the attempts reported, and the latest 32 of them by attempt number. */
@@ -188,13 +205,15 @@ function countsOf(m: Json): ChildCounts {
 
 /** resumeOf returns those of a job's fields about checkpoints and costs that are set. */
 function resumeOf(m: Json): Partial<JobInfo> {
-  const { parent, childName, failedChild, checkpoints } = m as Partial<JobInfo>,
+  const { parent, childName, failedChild, checkpoints, failedStep } = m as Partial<JobInfo>,
     { children, suspension, attemptCosts } = m as Record<string, Wire | undefined>;
   return defined({
     parent,
     childName,
     failedChild,
     checkpoints,
+    runningSteps: (m["runningSteps"] as Json[] | undefined)?.map(startedStepOf),
+    failedStep,
     children: children && countsOf(children),
     suspension:
       suspension &&
@@ -268,6 +287,7 @@ export function jobInfo(m: Json): JobInfo {
     fireTime: time(m["fireMs"]),
     retryOf: text["retryOf"],
     retriedAs: text["retriedAs"],
+    ...(text["currentJob"] && { currentJob: text["currentJob"], currentState: stateOf(m["currentState"]) }),
     supersededBy: text["supersededBy"],
     ...resumeOf(m),
     by: text["by"],

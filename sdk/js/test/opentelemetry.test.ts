@@ -8,11 +8,12 @@ import {
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout } from "node:timers/promises";
 import { tracing } from "../src/opentelemetry.js";
 import { FakeCluster } from "../src/testing.js";
 import { Snooze } from "../src/worker/index.js";
 import { useCluster, work } from "./setup.js";
+import handlers from "./timeline-handlers.js";
 
 const exporter = new InMemorySpanExporter();
 trace.setGlobalTracerProvider(
@@ -76,6 +77,45 @@ test("one trace leads from the request through each attempt to the handler's spa
   }
   assert.equal(named("inner")[0]?.parentSpanContext?.spanId, attempts[2]!.spanContext().spanId);
 });
+
+for (const mode of ["handle", "handleIn"])
+  test(`${mode}: each step that runs has a span, and a replayed one has none`, async (t) => {
+    const client = connect(t, { middleware: [...middleware, { aroundHandler: (_, next) => next() }] });
+    work(client, mode, (worker) =>
+      mode === "handle"
+        ? worker.handle("traced", handlers.traced)
+        : worker.handleIn(new URL("./timeline-handlers.js", import.meta.url), ["traced"]),
+    );
+    const job = await client.enqueue("traced", 1, { queue: mode, maxAttempts: 1 });
+    while (!(await job.get()).suspension) await setTimeout(10);
+    await job.signal("go");
+    assert.deepEqual(await job.wait(), [1, true]);
+    const { traceId } = named(`send ${mode}`)[0]!.spanContext(),
+      spans = exporter.getFinishedSpans().filter((span) => span.spanContext().traceId === traceId),
+      nameOf = (id?: string) => spans.find((span) => span.spanContext().spanId === id)?.name,
+      attempt = `process ${mode}`;
+    const steps = spans.filter(({ kind }) => kind === SpanKind.INTERNAL);
+    assert.deepEqual(
+      steps.map((span) => [
+        span.name,
+        nameOf(span.parentSpanContext?.spanId),
+        span.status.code,
+        span.attributes,
+      ]),
+      [
+        ["step inner", "step outer", SpanStatusCode.UNSET, { "fairlane.step.name": "inner" }],
+        ["step outer", attempt, SpanStatusCode.UNSET, { "fairlane.step.name": "outer" }],
+        ["step bad", attempt, SpanStatusCode.ERROR, { "fairlane.step.name": "bad", "error.type": "Own" }],
+        [
+          "step wait",
+          attempt,
+          SpanStatusCode.UNSET,
+          { "fairlane.step.name": "wait", "fairlane.job.interrupted_by": "Suspended" },
+        ],
+        ["step wait", attempt, SpanStatusCode.UNSET, { "fairlane.step.name": "wait" }],
+      ],
+    );
+  });
 
 test("a batch is one span, which records a rejected job", async () => {
   const { client } = new FakeCluster({}, { middleware });

@@ -49,6 +49,7 @@ export async function execute(
   const { run } = running,
     { task } = handling;
   running.warnings = warn;
+  running.middleware = middleware;
   running.releaseAfterMs = handling.releaseAfterMs;
   let result: Uint8Array = empty;
   let isComplete = false;

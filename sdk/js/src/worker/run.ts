@@ -1,6 +1,7 @@
 import type { Attempt } from "../attempt.js";
 import { FairlaneError, invalid, TimedOut } from "../errors.js";
 import { logTo, warnOnceTo, type Warn } from "../log.js";
+import type { Middleware } from "../middleware.js";
 import { resultsQuery, type Prerequisite, type ResultsOptions, type ResultsQuery } from "../prerequisites.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
@@ -184,6 +185,8 @@ export class Running implements Attempt {
   /** cost is the total of setCost and addCost. */
   cost: number | undefined;
   releaseAfterMs: number | undefined;
+  /** middleware is that of this thread. */
+  middleware: readonly Middleware[] = [];
   /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
   warnings: Warn | undefined;
   isDecided = false;

@@ -13,6 +13,7 @@ import { toBase64, type Json } from "../../wire.js";
 import type { Running } from "../run.js";
 import { isQuota, type Backend, type ClaimCalls } from "./claim.js";
 import { Grants, type StepCounts, type StepGrant } from "./grants.js";
+import { RunningSteps, type RunningList } from "./running-steps.js";
 
 /** quotaMs is how long a save is resent while a quota rejects it. */
 const quotaMs = 60_000;
@@ -63,6 +64,11 @@ export interface SaveResponse {
 /** Saves makes the SaveCheckpoints and AwaitSteps requests of one attempt. */
 export class Saves {
   readonly grants: Grants;
+  /** After a stop, the cluster keeps its list, so that it can name the step that was interrupted. */
+  readonly runningSteps: RunningSteps = new RunningSteps(
+    () => this.replays === true && !this.running.stopped,
+    () => this.send({}),
+  );
   /** mustRelease is true once the cluster has no space for another step. */
   private mustRelease = false;
   /** sequence is the number of the latest request. */
@@ -95,14 +101,18 @@ export class Saves {
     return performance.now() - this.confirmedAt < this.backend.leaseMs / 3;
   }
 
-  private stamp(): { sequence: number; steps: StepCounts | undefined } {
+  private numbered(): { sequence: number; steps: StepCounts | undefined } {
     return { sequence: ++this.sequence, steps: this.grants.report() };
+  }
+
+  private stamp(): { sequence: number; steps: StepCounts | undefined; running: RunningList | undefined } {
+    return { ...this.numbered(), running: this.runningSteps.report() };
   }
 
   async awaitSteps(waitMs: number, signal: AbortSignal): Promise<void> {
     const { calls } = this,
       sent = performance.now(),
-      request = { ...calls.claim, ...this.stamp(), cost: this.running.cost, waitMs },
+      request = { ...calls.claim, ...this.numbered(), cost: this.running.cost, waitMs },
       response = await calls.call("StepLimitService/AwaitSteps", request, signal);
     this.confirmedAt = Math.max(this.confirmedAt, sent);
     if (response["cancelled"]) await calls.stop("CANCELLED");

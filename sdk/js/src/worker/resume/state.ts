@@ -3,12 +3,15 @@ import { FairlaneError } from "../../errors.js";
 import type { Prerequisite } from "../../prerequisites.js";
 import { orAbort } from "../../time.js";
 import { fromBase64 } from "../../wire.js";
+import type { Thrown } from "../portable.js";
 import type { Running } from "../run.js";
 import { ChildJobs, type ChildHandle, type ChildMessage } from "./children.js";
 import { ClaimCalls, type Backend } from "./claim.js";
 import { attemptOver, Suspended, type Suspend, type Wait } from "./errors.js";
 import { recordOf, type Recorded, type RecordType } from "./records.js";
+import type { StepStart } from "./running-steps.js";
 import { Saves, type NewOutcome, type NewWait, type SaveResponse, type WaitStatus } from "./saves.js";
+import { ThreadSteps } from "./step-middleware.js";
 import { splitWaitName } from "./waits.js";
 
 const maxEchoed = 1000;
@@ -20,6 +23,9 @@ export const operationNames = [
   "enterStep",
   "awaitGrant",
   "leaveStep",
+  "noteStep",
+  "enterMiddleware",
+  "leaveMiddleware",
   "saveOutcome",
   "reportEchoed",
   "forget",
@@ -70,6 +76,7 @@ export class ResumeState {
   /** unsaved has the saves that are in progress. */
   private readonly unsaved = new Set<Promise<unknown>>();
   private loading: Promise<void> | undefined;
+  private threadSteps: ThreadSteps | undefined;
   private hasErrors = false;
   private closed = false;
 
@@ -100,11 +107,12 @@ export class ResumeState {
     return { value: await this.open(withValue ? value : ""), output: await this.open(output) };
   }
 
-  /** beginStep is called just before a step's function. */
-  async beginStep(): Promise<{ draining: boolean; limited: boolean }> {
+  /** beginStep is called just before a step's function. `wrapped` says that this thread has middleware for it. */
+  async beginStep(): Promise<{ draining: boolean; limited: boolean; wrapped: boolean }> {
     this.checkActive();
     if (!this.saves.isConfirmed) await this.saves.confirmClaim();
-    return { draining: this.saves.isReleasing, limited: this.saves.grants.apply };
+    const wrapped = this.running.middleware.some((one) => one.aroundStep !== undefined);
+    return { draining: this.saves.isReleasing, limited: this.saves.grants.apply, wrapped };
   }
 
   enterStep(key: string, parent: string): boolean {
@@ -120,6 +128,19 @@ export class ResumeState {
 
   leaveStep(key: string): void {
     this.saves.grants.leave(key);
+  }
+
+  noteStep(key: string, start?: StepStart): void {
+    this.saves.runningSteps.note(key, start);
+  }
+
+  enterMiddleware(key: string, name: string, parent: string): Promise<void> {
+    this.threadSteps ??= new ThreadSteps(this.running, this.calls.saveSignal);
+    return this.threadSteps.enter(key, name, parent);
+  }
+
+  leaveMiddleware(key: string, thrown?: Thrown): Promise<boolean> {
+    return this.threadSteps!.leave(key, thrown);
   }
 
   /** saveOutcome also polls these waits. `output` is undefined if it was too large to keep. */

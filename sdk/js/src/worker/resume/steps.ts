@@ -1,10 +1,13 @@
 import { createHash } from "node:crypto";
 import { decodeValue } from "../../checkpoints.js";
 import { reasonOf } from "../../errors.js";
+import { around } from "../../middleware.js";
 import { misuse } from "./errors.js";
 import type { Recorded } from "./records.js";
 import type { Replay } from "./replay.js";
+import type { StepStart } from "./running-steps.js";
 import type { NewOutcome, Place } from "./saves.js";
+import { mainThreadLayer, stepLayers } from "./step-middleware.js";
 import { decodeThrown, encodeThrown, findCauses } from "./thrown.js";
 import { bytesOf, textOf } from "./transcript.js";
 import { encodeValue } from "./values.js";
@@ -23,6 +26,8 @@ export interface Step {
   blocked: number;
   /** isCounted is true if the step counts against a grant. */
   isCounted?: boolean;
+  /** isWrapped is true if the main thread has middleware for the step. */
+  isWrapped?: boolean;
   /** interrupted is the error with which the end of the attempt reached the function. */
   interrupted?: unknown;
 }
@@ -135,14 +140,16 @@ export class Steps {
     transcript.release();
     transcript.hasRunStep = true;
     this.running.add(step);
+    this.note(step, { name: step.name, ancestors: lineage(step.parent).map(({ key }) => key) });
     const began = performance.now();
     let ended: { value: unknown } | { error: unknown };
     try {
-      ended = { value: await replay.within(step, f) };
+      ended = { value: await replay.within(step, this.withMiddleware(step, f)) };
     } catch (error) {
       ended = { error };
     }
     this.running.delete(step);
+    this.note(step);
     this.leaveLimit(step);
     const fields = { ...place, durationMs: Math.round(performance.now() - began) };
     if ("error" in ended) {
@@ -172,6 +179,24 @@ export class Steps {
     }
   }
 
+  /** note is not a request of the sequencer, because a report must not delay outcomes or a suspension. */
+  private note(step: Step, start?: StepStart): void {
+    // This fails only if the attempt is over.
+    Promise.resolve(this.replay.state.noteStep(step.key, start)).catch(() => {});
+  }
+
+  private withMiddleware(step: Step, f: () => unknown): () => unknown {
+    const { running, state } = this.replay,
+      layers = stepLayers(running, step.name);
+    if (step.isWrapped && state !== running.state) layers.unshift(mainThreadLayer(state, step));
+    if (!layers.length) return f;
+    return async () => {
+      let value: unknown;
+      await around(layers, async () => void (value = await f()));
+      return value;
+    };
+  }
+
   /** admit resolves when a step's function can start. */
   private async admit(step: Step): Promise<void> {
     const { replay } = this;
@@ -184,7 +209,8 @@ export class Steps {
     });
     // Functions start in the order of their calls.
     await (this.admitting = Promise.allSettled([this.admitting, confirmed]).then(() => {}));
-    const { draining, limited } = await confirmed;
+    const { draining, limited, wrapped } = await confirmed;
+    step.isWrapped = wrapped;
     replay.checkActive();
     if (draining && !step.parent) await new Promise((_, reject) => this.postponed.push(reject));
     if (!limited) return;
