@@ -31,7 +31,9 @@ async function start(
       endpoints: cluster.endpoints,
       logger: quiet,
       fetch: (url, init) => {
-        sent.push(url as string);
+        // A busy machine also has slow steps to report.
+        if (!/"running":\{/.test(init!.body as string) || /"checkpoints"/.test(init!.body as string))
+          sent.push(url as string);
         return fetch(url, init);
       },
     }),

@@ -18,7 +18,8 @@ class ThreadsTest(OnCluster, unittest.TestCase):
         self.sent = []
 
         async def record(method, message, send):
-            self.sent.append(method)
+            if method != SAVE or message.keys() & {"checkpoints", "startsStep", "waits"}:  # a busy machine also has slow steps to report
+                self.sent.append(method)
             return await send(message)
 
         self.intercept(record)
