@@ -2,9 +2,10 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Target } from "./bulk.js";
 import type { Texts } from "./fields.js";
 import { Form, Inputs, openForm } from "./form.js";
-import { type Action, actions, hasRepairs, repair, runNow } from "./job-actions.js";
+import { type Action, actions, retry, runNow } from "./job-actions.js";
 import { Act, Command } from "./parts.js";
-import { type Repair, RepairForm, repairsOf } from "./repair-form.js";
+import { bulkChoices } from "./retry-choices.js";
+import { RetryForm } from "./retry-form.js";
 import { count, some } from "./words.js";
 
 /** BulkButtons has a button for each action that has a target. done receives a summary of the outcome. */
@@ -15,16 +16,21 @@ export const BulkButtons = (p: {
 }) => (
   <>
     {actions
-      .filter((action) => (action !== repair || hasRepairs()) && p.target(action))
+      .filter((action) => p.target(action))
       .map((action) => (
         <Act
           key={action.label}
           label={action === runNow ? `${action.label}: ${p.jobs}` : action.phrase(p.jobs)}
-          command={p.target(action)!.command}
+          command={commandOf(action, p.target(action)!)}
           act={() =>
             openForm(
-              action === repair ? (
-                <RepairForm of={repairOf(p.target(action)!, p.jobs)} done={p.done} />
+              action === retry ? (
+                <RetryForm
+                  title={retry.phrase(p.jobs)}
+                  choices={bulkChoices(p.target(action)!)}
+                  skipped={p.target(action)!.skipped}
+                  done={p.done}
+                />
               ) : (
                 <BulkForm action={action} target={p.target(action)!} done={p.done} />
               ),
@@ -37,12 +43,8 @@ export const BulkButtons = (p: {
   </>
 );
 
-const repairOf = ({ filter, command, skipped }: Target, jobs: string): Repair => ({
-  title: repair.phrase(jobs),
-  command,
-  skipped,
-  run: (dryRun) => repairsOf(filter, dryRun),
-});
+const commandOf = (action: Action, target: Target): string =>
+  `fairlane job ${action.command} ${target.selection}`;
 
 /** useCount counts a target's jobs by state. closed.current becomes true when the dialog closes. */
 function useCount(target: Target) {
@@ -141,7 +143,7 @@ function BulkForm({
       </p>
       {target.skipped && <p class="sub">{target.skipped}</p>}
       {action.fields && <Inputs fields={action.fields} />}
-      <Command text={target.command} />
+      <Command text={commandOf(action, target)} />
       {phase === "running" && (
         <div role="status">
           <progress aria-label="Progress" value={processed} max={total} />

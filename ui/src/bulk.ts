@@ -1,8 +1,8 @@
 import { type Job, type JobFilter, type JobState, read, reasonOf, type RetryManyResponse } from "./api.js";
 import type { Message } from "./fields.js";
-import { type Action, allows, changeJob, retry } from "./job-actions.js";
+import { type Action, allows, changeJob } from "./job-actions.js";
 import { stateOf } from "./parts.js";
-import { flagsOf, num, without } from "./words.js";
+import { flagsOf, num, stateFlags, without } from "./words.js";
 
 // Counts and changes many jobs in bounded steps.
 
@@ -21,7 +21,8 @@ export interface Target {
   line?: string;
   /** skipped says which jobs the action leaves out. */
   skipped?: string;
-  command: string;
+  /** selection selects the same jobs in a command, after the subcommand of "fairlane job". */
+  selection: string;
   /** filter selects the same jobs. */
   filter: JobFilter;
   count(): AsyncIterable<[state: string, jobs: number]> | Iterable<[state: string, jobs: number]>;
@@ -35,7 +36,7 @@ export function selectedJobs(action: Action, selected: Job[]): Target | undefine
   if (!jobs.length) return undefined;
   return {
     skipped: others ? `This action does not apply to ${others} of the ${selected.length} selected jobs.` : "",
-    command: `fairlane job ${action.command} ${jobs.map((job) => job.id).join(" ")}`,
+    selection: jobs.map((job) => job.id).join(" "),
     filter: { ids: jobs.map((job) => job.id) },
     count: () => jobs.map((job): [string, number] => [stateOf(job), 1]),
     // Unlike the bulk methods, a request per job reports why a job was skipped.
@@ -77,7 +78,8 @@ export function matchingJobs(
     : (action.defaultStates ?? action.states);
   if (!states.length) return undefined;
   const others = named ? "" : action.states.filter((state) => !states.includes(state)).join();
-  const flags = flagsOf(filter.retrying ? line : `state:${states.join()} ${without(line, "state")}`);
+  const flag = stateFlags.find((one) => filter[one]);
+  const flags = flagsOf(flag ? line : `state:${states.join()} ${without(line, "state")}`, filter.notRetried);
   const inStates = (states: string[]): JobFilter => ({
     ...filter,
     states: states.map((state) => ("JOB_STATE_" + state.toUpperCase()) as JobState),
@@ -86,7 +88,7 @@ export function matchingJobs(
   return {
     line,
     skipped: others && `Jobs that were ${others} are skipped unless the filter includes state:${others}.`,
-    command: `fairlane job ${action.command} --all-matching ${flags}`,
+    selection: `--all-matching ${flags}`,
     filter: inStates(states),
     async *count() {
       // A dry run needs an update, but its values are not known yet and do not affect the count.
@@ -97,13 +99,8 @@ export function matchingJobs(
           update,
           dryRun: true,
         }))
-          yield [filter.retrying ? "retrying" : state, step.matched];
+          yield [flag ?? state, step.matched];
     },
-    async *change(update) {
-      for await (const step of batches(action.bulkMethod, { filter: inStates(states), update })) {
-        yield step;
-        if (step.refusal && action === retry) return; // a full cluster or quota refuses the rest too
-      }
-    },
+    change: (update) => batches(action.bulkMethod, { filter: inStates(states), update }),
   };
 }

@@ -121,6 +121,13 @@ export function Form(p: {
   );
 }
 
+/** Notice is a dialog that can only be closed. */
+export const Notice = (p: { title: string; children: ComponentChildren }) => (
+  <Form title={p.title} submit={() => Promise.resolve()}>
+    {p.children}
+  </Form>
+);
+
 const syntax: Partial<Record<Field["unit"], string>> = {
   labels: "One name=value per line.",
   amounts: "One name=count per line.",

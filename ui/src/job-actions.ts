@@ -1,4 +1,4 @@
-import { type CancelResponse, change, type Job, type StatusResponse, type UpdateJobResponse } from "./api.js";
+import { type CancelResponse, change, type Job, type UpdateJobResponse } from "./api.js";
 import { applyEdits, type Field, FieldError, type Message, type Texts } from "./fields.js";
 import { live } from "./live.js";
 import { jobFields } from "./options.gen.js";
@@ -103,26 +103,13 @@ export const retry: Action = {
   verb: "Retry",
   past: "Retried",
   explanation:
-    "Each is retried as a new job that links to the original. Other jobs of its chain or batch are retried only if they are included. Jobs that were already retried are skipped.",
+    "Each is retried as a new job, with its saved steps and its unsuccessful children. Other jobs of its chain or batch are not retried, and jobs that were already retried are skipped.",
   method: "JobService/Retry",
   bulkMethod: "JobService/RetryMany",
   command: "retry",
   states: ["failed", "timed_out", "cancelled"],
   defaultStates: ["failed", "timed_out"],
 };
-
-export const repair: Action = {
-  ...retry,
-  label: "Repair",
-  phrase: (jobs) => `Repair ${jobs}`,
-  explanation:
-    "A repair also retries the unsuccessful jobs that a job needs, and those that its failure cancelled. Each waits for its prerequisites. Jobs that succeeded do not run again, except for callbacks.",
-  command: "repair",
-};
-
-/** hasRepairs reports whether the cluster has format version 9. An older one would take a dry run for a retry. */
-export const hasRepairs = (status: StatusResponse | undefined = live.status): boolean =>
-  num(status?.clusterRules) >= 9;
 
 export const remove: Action = {
   label: "Delete",
@@ -137,7 +124,7 @@ export const remove: Action = {
   states: ["succeeded", "failed", "timed_out", "cancelled"],
 };
 
-export const actions = [runNow, changePriority, changeStart, cancel, retry, repair, remove];
+export const actions = [runNow, changePriority, changeStart, cancel, retry, remove];
 
 /** canWrite reports whether the caller can create and change jobs of a user, or of any user. */
 export const canWrite = (user = live.me?.key?.users?.[0] ?? live.me?.name): boolean => !may({ user });
@@ -149,8 +136,7 @@ const isOnlyBlocked = (job: Job): boolean => !!job.prerequisites?.blocked && num
 export const allows = (action: Action, job: Job): boolean =>
   !may(job) &&
   action.states.includes(stateOf(job)) &&
-  !(action === retry && job.retriedAs) &&
-  !(action.method === retry.method && job.supersededBy) &&
+  !(action === retry && (job.retriedAs ?? job.supersededBy)) &&
   !(job.suspension && (action === runNow || action === changeStart)) &&
   !(action === runNow && isOnlyBlocked(job));
 

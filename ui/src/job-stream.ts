@@ -6,7 +6,7 @@ import { useLive } from "./live.js";
 const maxText = 200_000;
 
 /** useOutput follows a job's output and progress. `cut` is true if earlier output is missing. */
-export function useOutput(job: Job) {
+export function useOutput(job: Job, mayStream = true) {
   const { mode, held } = useLive();
   const [shown, show] = useState({ text: "", progress: job.progress, attempt: job.attempt, cut: false });
   // The reader keeps its position while the window is hidden or paused, and between modes.
@@ -15,7 +15,7 @@ export function useOutput(job: Job) {
     if (mode === "idle" || held) return;
     const ending = new AbortController();
     const follow = async (): Promise<void> => {
-      for await (const chunk of output(reader, mode === "stream", ending.signal))
+      for await (const chunk of output(reader, mayStream && mode === "stream", ending.signal))
         show((old) => {
           const kept = chunk.restarted ? undefined : old,
             text = (kept?.text ?? "") + chunk.text;

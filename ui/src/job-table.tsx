@@ -1,7 +1,8 @@
+import { Fragment } from "preact";
 import { stripAnsi } from "./ansi.js";
 import type { Job } from "./api.js";
 import "./jobs.css";
-import { At, JobLink, Lasts, may, Name, Said, State, stateOf, User } from "./parts.js";
+import { At, JobLink, Lasts, may, Name, Said, Since, State, stateOf, User } from "./parts.js";
 import { errorLine } from "./words.js";
 
 /** shownState is a job's state, or for a scheduled job "suspended", or "retrying" if it has a failed attempt. */
@@ -21,7 +22,51 @@ export const JobState = ({ of }: { of: string }) =>
     <State of={of} />
   );
 
+/** CurrentStep names the steps that a job is running, or else the one in which it last failed. */
+export function CurrentStep({ job }: { job: Job }) {
+  if (job.runningSteps)
+    return (
+      <span>
+        {job.runningSteps.map(({ name, startedMs }, i) => (
+          <Fragment key={name}>
+            {i ? ", " : "in step "}
+            <b>{name}</b> for <Since ms={startedMs} />
+          </Fragment>
+        ))}
+      </span>
+    );
+  if (!job.failedStep || !(job.finishedMs ?? shownState(job) === "retrying")) return null;
+  return (
+    <span>
+      {!job.finishedMs && "failed "}in step <b>{job.failedStep}</b>
+    </span>
+  );
+}
+
+/** RetryOutcome marks a job that was retried with the state of its latest retry. */
+export const RetryOutcome = ({ job }: { job: Job }) =>
+  job.retriedAs ? (
+    <span class="retry-outcome">
+      <span class="sub">retried as {job.currentJob ?? job.retriedAs}</span>{" "}
+      {job.currentState && <State of={stateOf({ state: job.currentState })} />}
+    </span>
+  ) : null;
+
 export function Details({ job }: { job: Job }) {
+  const step = CurrentStep({ job }),
+    rest = <Outcome job={job} />;
+  return step ? (
+    <>
+      {step}
+      {job.runningSteps || !job.error ? ", " : ": "}
+      {rest}
+    </>
+  ) : (
+    rest
+  );
+}
+
+function Outcome({ job }: { job: Job }) {
   const state = shownState(job);
   if (state === "running")
     return <>{stripAnsi([job.worker, job.progress?.message].filter(Boolean).join(", "))}</>;
@@ -103,7 +148,10 @@ export function JobTable(p: {
                 <td class="num">
                   <JobLink id={job.id} plain />
                 </td>
-                <td class="wrap">{job.kind ? <Name of={job.kind} /> : <span class="dim">hidden</span>}</td>
+                <td class="wrap">
+                  {job.kind ? <Name of={job.kind} /> : <span class="dim">hidden</span>}
+                  <RetryOutcome job={job} />
+                </td>
                 <td class="wrap">
                   <User of={job} />
                 </td>

@@ -2,6 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import { type Alert, type Job, type JobFilter, type QueueCounts, read } from "./api.js";
 import { BulkButtons } from "./bulk-form.js";
 import { matchingJobs, maxLooked, selectedJobs } from "./bulk.js";
+import { hasFormat10, knownStatus } from "./format-version.js";
 import { Empty, Page } from "./frame.js";
 import { canWrite } from "./job-actions.js";
 import { NewJob } from "./job-forms.js";
@@ -13,13 +14,18 @@ import { go, prefixFilter, to, usePlace } from "./route.js";
 import { NoMatches } from "./search.js";
 import {
   count,
-  counted,
   errorLine,
   filterNames,
   flagsOf,
+  listsFailures,
   parse,
+  retriedCount,
   shownStates,
+  showsRetried,
   some,
+  stateCount,
+  stateFlags,
+  withRetried,
   without,
 } from "./words.js";
 
@@ -59,7 +65,13 @@ async function list(filter: JobFilter, before: string, signal: AbortSignal): Pro
 }
 
 const statesOf = (filter: JobFilter): string[] =>
-  filter.retrying ? ["retrying"] : (filter.states ?? []).map((state) => stateOf({ state }));
+  stateFlags.some((flag) => filter[flag])
+    ? stateFlags.filter((flag) => filter[flag])
+    : (filter.states ?? []).map((state) => stateOf({ state }));
+
+/** parseLine assumes an upgraded cluster until the status is known. No request is made before that. */
+const parseLine = (line: string, status = live.status) =>
+  parse(line, live.now(), !status || hasFormat10(status));
 
 async function readTotals(signal: AbortSignal): Promise<QueueCounts> {
   const prefix = prefixFilter();
@@ -67,8 +79,9 @@ async function readTotals(signal: AbortSignal): Promise<QueueCounts> {
   return (await read("QueueService/ListQueues", { prefix, limit: 1 }, signal)).counts ?? {};
 }
 
-async function find(filter: JobFilter, before: string, signal: AbortSignal): Promise<Found> {
-  const rest = Object.keys(filter).filter((name) => name !== "states" && name !== "retrying");
+async function find(line: string, before: string, signal: AbortSignal): Promise<Found> {
+  const { filter } = parseLine(line, await knownStatus(signal));
+  const rest = Object.keys(filter).filter((name) => !["states", "notRetried", ...stateFlags].includes(name));
   const byQueue = rest.length === 1 && filter.queue;
   const [page, counts] = await Promise.all([
     list(filter, before, signal),
@@ -81,10 +94,6 @@ async function find(filter: JobFilter, before: string, signal: AbortSignal): Pro
         ? undefined
         : readTotals(signal),
   ]);
-  // The two answers are some milliseconds apart: where the list is whole, its own number is shown.
-  const [state, another] = statesOf(filter);
-  if (counts && state && !another && !before && !page.older)
-    return { ...page, counts: { ...counts, [counted(state)]: String(page.jobs.length) } };
   return { ...page, counts };
 }
 
@@ -100,8 +109,8 @@ export function Jobs() {
   const { query } = usePlace(),
     line = query.get("f") ?? "",
     before = query.get("before") ?? "";
-  const { filter, wrong } = parse(line, live.now());
-  const reading = useReading(`jobs ${line} ${before}`, (signal) => find(filter, before, signal)),
+  const { filter, wrong } = parseLine(line, useLive().status);
+  const reading = useReading(`jobs ${line} ${before}`, (signal) => find(line, before, signal)),
     { data } = reading;
   const view = `${prefixFilter()} ${line} ${before}`,
     [outcome, setOutcome] = useState("");
@@ -115,28 +124,15 @@ export function Jobs() {
     <Page
       title="Jobs"
       of={reading}
-      command={`fairlane job list ${flagsOf(line)}`.trim()}
+      command={`fairlane job list ${flagsOf(line, filter.notRetried)}`.trim()}
       acts={<NewJob queue={filter.queue} />}
     >
       {!before && <Needs about={(one) => mayShow(filter, one)} />}
       <Filter line={line} />
-      <div class="chips" role="group" aria-label="State">
-        {shownStates.map((state) => {
-          const on = statesOf(filter).includes(state);
-          const rest = without(line, "state");
-          return (
-            <a
-              key={state}
-              class="chip"
-              href={to("jobs", { f: on ? rest : `state:${state} ${rest}`.trim() })}
-              aria-current={on}
-            >
-              <JobState of={state} />
-              {data?.counts && <span>{count(data.counts[counted(state)])}</span>}
-            </a>
-          );
-        })}
-      </div>
+      <States line={line} filter={filter} found={data} isWhole={!before && !data?.older} />
+      {hasFormat10() && listsFailures(filter) && (
+        <Retried line={line} filter={filter} counts={data?.counts} />
+      )}
       {wrong.length > 0 && (
         <p class="row failed text" role="alert">
           {wrong.join(" ")}
@@ -166,6 +162,59 @@ export function Jobs() {
   );
 }
 
+function States(p: { line: string; filter: JobFilter; found?: Found; isWhole: boolean }) {
+  const { line, found } = p,
+    chosen = statesOf(p.filter),
+    rest = without(line, "state");
+  const countOf = (state: string): number | undefined => {
+    if (!found?.counts) return undefined;
+    // The two responses are some milliseconds apart: where the list is whole, its own number is shown.
+    if (p.isWhole && chosen.join() === state) return found.jobs.length;
+    if (state === "suspended") return undefined; // the cluster does not count them
+    return stateCount(found.counts, state, hasFormat10() && !showsRetried(line));
+  };
+  return (
+    <div class="chips" role="group" aria-label="State">
+      {(hasFormat10() ? shownStates.toSpliced(1, 0, "suspended") : shownStates).map((state) => {
+        const on = chosen.includes(state),
+          jobs = countOf(state);
+        return (
+          <a
+            key={state}
+            class="chip"
+            href={to("jobs", { f: on ? rest : `state:${state} ${rest}`.trim() })}
+            aria-current={on}
+          >
+            <JobState of={state} />
+            {jobs !== undefined && <span>{count(jobs)}</span>}
+          </a>
+        );
+      })}
+    </div>
+  );
+}
+
+/** Retried switches a list of failures between the open ones and all. */
+function Retried({ line, filter, counts }: { line: string; filter: JobFilter; counts?: QueueCounts }) {
+  const hidden = statesOf(filter).reduce((sum, state) => sum + retriedCount(counts, state), 0),
+    rest = without(line, "retried");
+  if (!filter.notRetried)
+    return (
+      <p class="sub">
+        Jobs that were already retried are included. <a href={to("jobs", { f: rest })}>Hide retried jobs</a>
+      </p>
+    );
+  if (counts && !hidden) return null;
+  return (
+    <p class="sub">
+      Jobs that were already retried are hidden.{" "}
+      <a href={to("jobs", { f: `${rest} ${withRetried}` })}>
+        Show {counts ? some(hidden, "retried job") : "retried jobs"}
+      </a>
+    </p>
+  );
+}
+
 function heading({ jobs, older, partial }: Found, before: string): string {
   if (!jobs.length) return partial ? "No matches so far" : "No more matches";
   if (before) return `${some(jobs.length, "job")} before ${before}`;
@@ -189,7 +238,7 @@ function useRows(jobs: Job[]) {
 
 function Results(p: { found: Found; line: string; before: string; done: (outcome: string) => void }) {
   const { found, line, before } = p,
-    { filter, wrong } = parse(line, useLive().now()),
+    { filter, wrong } = parseLine(line, useLive().status),
     { rows, gone, hold, waiting, show, selected, select } = useRows(found.jobs);
   const older = to("jobs", { f: line, before: found.older }),
     hasNextPage = found.older && !found.partial,
@@ -304,7 +353,8 @@ function Errors({ jobs, line }: { jobs: Job[]; line: string }) {
   const groups = new Map<string, Job[]>();
   for (const job of jobs) {
     const error = errorLine(job.error ?? "");
-    if (error && stateOf(job) !== "running") groups.set(error, [...(groups.get(error) ?? []), job]);
+    if (error && stateOf(job) !== "running" && !job.retriedAs)
+      groups.set(error, [...(groups.get(error) ?? []), job]);
   }
   if (groups.size < 2 || !/state:(failed|timed_out|retrying)/.test(line)) return null;
   return (

@@ -251,6 +251,21 @@ export function useReading<T>(
   };
 }
 
+/** useOnce reads once for each key, and caches nothing. It returns undefined until that key's response. */
+export function useOnce<T>(key: string, get: (signal: AbortSignal) => Promise<T>) {
+  const [state, setState] = useState<{ key: string; data?: T; error?: string }>();
+  useLayoutEffect(() => {
+    const ending = new AbortController(),
+      { signal } = ending;
+    get(signal).then(
+      (data) => signal.aborted || setState({ key, data }),
+      (error: Error) => signal.aborted || setState({ key, error: error.message }),
+    );
+    return () => ending.abort();
+  }, [key]);
+  return state?.key === key ? state : undefined;
+}
+
 /** useNow draws anew each second, unless the page is held still. */
 export function useNow(): number {
   const [now, set] = useState(live.now());

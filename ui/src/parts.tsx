@@ -160,6 +160,28 @@ export function Panel(p: {
   );
 }
 
+/** Preformatted shows an error, a payload or a result with its line breaks and indentation. */
+export function Preformatted({ text, atEnd }: { text: string; atEnd?: boolean }) {
+  const box = useRef<HTMLPreElement>(null);
+  useEffect(() => {
+    if (atEnd) box.current?.scrollTo(0, box.current.scrollHeight);
+  }, []);
+  return (
+    <pre class="job-text" tabIndex={0} ref={box}>
+      {stripAnsi(text)}
+    </pre>
+  );
+}
+
+/** Labeled is Preformatted with a caption. It is absent if there is no text. */
+export const Labeled = ({ label, text, atEnd }: { label: string; text?: string; atEnd?: boolean }) =>
+  text ? (
+    <figure class="labeled" aria-label={label}>
+      <figcaption class="small dim">{label}</figcaption>
+      <Preformatted text={text} atEnd={atEnd} />
+    </figure>
+  ) : null;
+
 /** Command is one that can be copied. */
 export const Command = ({ text }: { text: string }) => (
   <div class="cmd">
@@ -412,7 +434,7 @@ export function useSteady<T>(rows: T[], key: (row: T) => string, view = "") {
   };
 }
 
-/** Lasts is how long a job has been in its state, or ran. */
+/** Lasts is how long a job has been in its state, or how long a finished one took. */
 export function Lasts({ job }: { job: Job }) {
   const state = stateOf(job);
   if (state === "running") return <Since ms={job.startedMs} />;
@@ -421,6 +443,12 @@ export function Lasts({ job }: { job: Job }) {
   if (job.prerequisites?.blocked) return <>blocked</>;
   if (state === "scheduled") return num(job.dueMs) ? <>in {span(num(job.dueMs) - live.now())}</> : <>–</>;
   if (!job.startedMs) return <>–</>;
-  const ran = num(job.finishedMs) - num(job.startedMs);
-  return <>{ran < 1000 ? "< 1s" : span(ran)}</>;
+  // A job has only the start of its latest attempt.
+  const several = num(job.attempt) > 1,
+    took = num(job.finishedMs) - num(several ? job.enqueuedMs : job.startedMs);
+  return (
+    <span title={several ? "From enqueue to finish, including all attempts and waits" : "Run time"}>
+      {took < 1000 ? "< 1s" : span(took)}
+    </span>
+  );
 }

@@ -1,7 +1,6 @@
-import { type Job, type JobFilter, type JobState, read, readStatus, reasonOf } from "./api.js";
+import { type Job, type JobFilter, type JobState, read, reasonOf } from "./api.js";
 import { maxLooked } from "./bulk.js";
-import { hasRepairs } from "./job-actions.js";
-import { live } from "./live.js";
+import { hasRepairs, knownStatus } from "./format-version.js";
 import { stateOf } from "./parts.js";
 import { num } from "./words.js";
 
@@ -72,7 +71,7 @@ export class View {
 
 /** readPipeline returns null for a job that is not part of one, or that the caller cannot see. */
 export async function readPipeline(id: string, view: View, signal: AbortSignal): Promise<Pipeline | null> {
-  const reader = new Reader(view, hasRepairs(live.status ?? (await readStatus(signal))), signal),
+  const reader = new Reader(view, hasRepairs(await knownStatus(signal)), signal),
     [focus] = await reader.current(await reader.byId([id]));
   if (!focus || focus.redacted) return null;
   const rows = await reader.rows(focus);

@@ -9,6 +9,7 @@ import {
   set,
 } from "./api.js";
 import { formatField } from "./fields.js";
+import { hasFormat10 } from "./format-version.js";
 import { Empty, Page } from "./frame.js";
 import { History } from "./history.js";
 import { NewJob } from "./job-forms.js";
@@ -35,7 +36,7 @@ import { editQueue } from "./queue-form.js";
 import { prefixFilter, to, usePlace } from "./route.js";
 import { NoMatches, Search, useSearch } from "./search.js";
 import { Shares } from "./shares.js";
-import { bytes, count, counted, num, shell, shownStates, some, span } from "./words.js";
+import { bytes, count, num, shell, shownStates, some, span, stateCount } from "./words.js";
 
 // The queues, and the turns of their users: one row a user, one column a turn, and the line is now.
 
@@ -215,7 +216,7 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
                   {most ? ` of ${count(most)}` : ""}
                 </td>
                 <td class="num hide">{queue.demand === undefined ? "–" : count(queue.demand)}</td>
-                <td class="num hide">{count(queue.counts?.failed)}</td>
+                <td class="num hide">{openCount(queue, "failed")}</td>
                 <td class="num nw">{num(queue.oldestWaitMs) < 0 ? "–" : span(num(queue.oldestWaitMs))}</td>
                 <td class="hide sub cut" title={queue.waitReason}>
                   {queue.paused ? (
@@ -563,12 +564,16 @@ export function QueueView({ name }: { name: string }) {
   );
 }
 
+/** openCount omits retried failures, as the list that it links to does. */
+const openCount = ({ counts }: Queue, state: string): string =>
+  count(stateCount(counts, state, hasFormat10()));
+
 const JobCounts = ({ queue }: { queue: Queue }) => (
   <div class="chips" role="group" aria-label="Jobs by state">
     {shownStates.map((state) => (
       <a key={state} class="chip" href={to("jobs", { f: `state:${state} queue:${queue.name}` })}>
         <JobState of={state} />
-        <span>{count(queue.counts?.[counted(state)])}</span>
+        <span>{openCount(queue, state)}</span>
       </a>
     ))}
   </div>
@@ -722,7 +727,7 @@ function Rules({ queue }: { queue: Queue }) {
         <dd>
           <a href={to("jobs", { f: `queue:${queue.name}` })}>all</a>,{" "}
           <a href={to("jobs", { f: `queue:${queue.name} state:failed` })}>
-            {count(queue.counts?.failed)} failed
+            {openCount(queue, "failed")} failed
           </a>
         </dd>
       </dl>

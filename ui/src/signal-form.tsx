@@ -1,8 +1,9 @@
 import { change, type Job } from "./api.js";
 import { type Field, FieldError, type Texts } from "./fields.js";
-import { Form, Input, openForm } from "./form.js";
+import { Form, Input, Notice, openForm } from "./form.js";
+import { hasOutput, OutputExcerpt } from "./job-output.js";
 import { Act, may } from "./parts.js";
-import { shell } from "./words.js";
+import { shellName } from "./words.js";
 
 const nameField: Field = {
   name: "name",
@@ -16,11 +17,12 @@ const valueField: Field = {
   name: "value",
   path: ["json"],
   unit: "text",
-  help: 'JSON, such as true or "approved", which is sent exactly as written. An empty value means null.',
+  help: 'JSON, such as true or "approved", which is sent exactly as written. To send no value, enter null.',
 };
 
-function jsonOf(text = ""): string | undefined {
-  if (!text.trim()) return undefined;
+function jsonOf(text = ""): string {
+  if (!text.trim())
+    throw new FieldError("value", "enter what the handler expects, such as true, or null for no value.");
   try {
     JSON.parse(text);
     return text;
@@ -38,9 +40,15 @@ export function SignalButton({ job, go, done }: { job: Job; go?: boolean; done: 
     awaited = suspension?.signal;
   if (may(job) || job.finishedMs || !(suspension ?? job.checkpoints)) return null;
   const submit = async ({ name, value }: Texts): Promise<void> => {
-    const { stored } = await change("ResumeService/SignalJob", { id, name, json: jsonOf(value) });
+    const { stored, warning } = await change("ResumeService/SignalJob", { id, name, json: jsonOf(value) });
     done();
     if (!stored) throw new FieldError("name", "this signal was already sent, and keeps its first value.");
+    if (warning)
+      openForm(
+        <Notice title="The job is not waiting for this signal">
+          <p role="alert">{warning}</p>
+        </Notice>,
+      );
   };
   const open = (): void =>
     openForm(
@@ -51,14 +59,13 @@ export function SignalButton({ job, go, done }: { job: Job; go?: boolean; done: 
         submit={submit}
       >
         <p>A signal can be sent only once. If the job does not wait for it yet, it is kept until then.</p>
+        {hasOutput(job) && <OutputExcerpt job={job} />}
         <Input field={nameField} />
         <Input field={valueField} rows={4} />
       </Form>,
     );
-  // A command must be safe to paste, and a leading hyphen would make the name a flag.
-  const name = awaited && !/^-|\p{C}/u.test(awaited) ? shell(awaited) : "NAME";
   return (
-    <Act go={go} act={open} command={`fairlane job signal ${id} ${name}`}>
+    <Act go={go} act={open} command={`fairlane job signal ${id} ${shellName(awaited)} VALUE`}>
       Send signal…
     </Act>
   );

@@ -1,85 +1,51 @@
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { type Attempt, type Job, type JobCheckpoint, read } from "./api.js";
-import { Preformatted } from "./attempts.js";
-import { live, timerOnly, useReading } from "./live.js";
-import { ask, At, Glyph, JobLink, Panel } from "./parts.js";
-import { indentJson, textOf } from "./payload.js";
+import { useMemo, useState } from "preact/hooks";
+import type { Job, Step } from "./api.js";
+import { live } from "./live.js";
+import { At, Glyph, JobLink, Panel, Said, Since } from "./parts.js";
 import { Outcomes } from "./pipeline.js";
 import { to } from "./route.js";
-import { type Axis, axisOf, type Parts, type Row, rowsOf } from "./timeline-rows.js";
+import { RowDetails } from "./timeline-details.js";
+import { type AttemptList, useParts } from "./timeline-parts.js";
+import { type Axis, axisOf, type Row, rowsOf } from "./timeline-rows.js";
 import "./timeline.css";
-import { bytes, count, duration, num, some, span } from "./words.js";
+import { clock, count, duration, num, some, span } from "./words.js";
 
-// A job's attempts, steps, children and signals over time.
+// Everything that happened to a job, over time.
 
-const pageSize = 1000;
-/** Only the rows in sight, and spareRows on each side, are in the document. rowPx is also in timeline.css. */
-const rowPx = 28,
-  rowsInSight = 16,
-  spareRows = 10;
+/** pageRows is the number of rows in the document. Above searchRows, the rows can be searched. */
+const pageRows = 40,
+  searchRows = 16;
 
 export const childrenAddress = (parent: string, states = ""): string =>
   to("jobs", { f: `parent:${parent}${states && " state:" + states}` });
 
-export const hasTimeline = (job: Job, attempts: Attempt[]): boolean =>
-  !job.redacted &&
-  !!(
-    job.checkpoints ??
-    job.children ??
-    job.suspension ??
-    attempts.some(({ outcome }) => outcome === "suspended")
-  );
-
-/** readParts reads no values. */
-async function readParts({ id, ...job }: Job, signal: AbortSignal): Promise<Parts> {
-  const parts: Parts = { checkpoints: [], children: [] };
-  for (let after = job.checkpoints ? "" : undefined; after !== undefined;) {
-    const page = await read("ResumeService/ListCheckpoints", { id, after, limit: pageSize }, signal);
-    parts.checkpoints.push(...(page.checkpoints ?? []));
-    after = page.nextAfter;
-  }
-  for (let afterId = job.children && "0"; afterId;) {
-    const request: object = { id, children: true, afterId, limit: pageSize },
-      page = await read("DependencyService/ListPrerequisites", request, signal);
-    parts.children.push(...(page.jobs ?? []));
-    afterId = page.nextAfterId;
-  }
-  return parts;
-}
-
-function useParts(job: Job) {
-  const isLarge = num(job.checkpoints) + num(job.children?.total) > pageSize,
-    changes = !job.finishedMs || num(job.children?.unfinished) > 0;
-  // A save has no event, and an event does not name the parent of its job.
-  const reading = useReading(
-    "timeline " + job.id,
-    (signal) => readParts(job, signal),
-    changes && !isLarge ? () => true : timerOnly,
-    !changes ? 60_000 : isLarge ? 15_000 : 2000,
-  );
-  const seen = useRef(job.state);
-  useEffect(() => {
-    if (seen.current !== job.state) reading.again();
-    seen.current = job.state;
-  }, [job.state]);
-  return reading;
-}
-
-export function Timeline({ job, attempts }: { job: Job; attempts: Attempt[] }) {
+export function Timeline({ job, attempts, history }: { job: Job; attempts?: AttemptList; history: Step[] }) {
   const { data, error } = useParts(job),
     [search, setSearch] = useState("");
-  const all = useMemo(() => (data ? rowsOf(job, attempts, data, live.now()) : []), [job, attempts, data]),
+  const all = useMemo(
+      () =>
+        data || error
+          ? rowsOf(
+              job,
+              { checkpoints: [], children: [], ...data, attempts: attempts?.attempts ?? [], history },
+              live.now(),
+            )
+          : [],
+      [job, attempts, history, data, error],
+    ),
     axis = useMemo(() => axisOf(all), [all]);
   const rows = useMemo(() => {
     const words = search.toLowerCase().split(/\s+/);
-    return all.filter(({ type, name, status }) => {
-      const text = `${type} ${name} ${status}`.toLowerCase();
+    return all.filter(({ type, name, note = "", status }) => {
+      const text = `${type} ${name} ${note} ${status}`.toLowerCase();
       return words.every((word) => text.includes(word));
     });
   }, [all, search]);
+  if (job.redacted && !all.length) return null;
   const { children } = job,
     parent = job.origin ?? job.id,
-    steps = all.filter(({ type }) => type === "step").length;
+    problem = error?.message ?? attempts?.error,
+    steps = all.filter(({ type, state }) => type === "step" && state === "succeeded").length;
   return (
     <Panel
       title="Timeline"
@@ -98,9 +64,9 @@ export function Timeline({ job, attempts }: { job: Job; attempts: Attempt[] }) {
         </>
       }
     >
-      {error && (
+      {problem && (
         <p class="pad sub" role="status">
-          The timeline could not be {data ? "updated" : "loaded"}: {error.message}
+          The timeline may be incomplete: {problem}
         </p>
       )}
       {children && (
@@ -112,7 +78,7 @@ export function Timeline({ job, attempts }: { job: Job; attempts: Attempt[] }) {
           />
         </div>
       )}
-      {(all.length > rowsInSight || search) && (
+      {(all.length > searchRows || search) && (
         <div class="timeline-search row">
           <input
             type="search"
@@ -129,13 +95,21 @@ export function Timeline({ job, attempts }: { job: Job; attempts: Attempt[] }) {
           </span>
         </div>
       )}
-      {rows.length > 0 && <Chart key={search} id={job.id} rows={rows} axis={axis} />}
-      {data && (axis.gaps.length > 0 || job.state === "JOB_STATE_SUCCEEDED") && (
-        <p class="timeline-note small dim">
-          {axis.gaps.length > 0 && "Hatched periods, in which nothing ran, are shortened. "}
-          {job.state === "JOB_STATE_SUCCEEDED" && "Steps and signals were deleted when the job succeeded."}
-        </p>
-      )}
+      {!data && !error && <p class="pad sub">Loading…</p>}
+      {rows.length > 0 && <Chart key={search} job={job} rows={rows} axis={axis} />}
+      <p class="timeline-note small dim">
+        {axis.gaps.length > 0 && (
+          <span class="hide">Hatched periods, in which nothing ran, are shortened. </span>
+        )}
+        {!!attempts?.omitted &&
+          `${some(attempts.omitted, "earlier attempt is", "earlier attempts are")} no longer kept. `}
+        {job.retriedAs && !!(job.checkpoints ?? job.replayRecords) && (
+          <>
+            Steps and signals that its retry, job <JobLink id={job.currentJob ?? job.retriedAs} />, has
+            forgotten are not shown.
+          </>
+        )}
+      </p>
     </Panel>
   );
 }
@@ -146,63 +120,91 @@ const between = ({ place }: Axis, from: number, to: number) => ({
   "--w": percent(place(to) - place(from)),
 });
 
-function Chart({ id, rows, axis }: { id: string; rows: Row[]; axis: Axis }) {
-  const [top, setTop] = useState(0),
-    first = Math.max(0, Math.min(top, rows.length - rowsInSight) - spareRows);
+function Chart({ job, rows, axis }: { job: Job; rows: Row[]; axis: Axis }) {
+  // The newest rows are shown until the reader opens one or turns the page.
+  const [chosen, choose] = useState(Infinity),
+    last = Math.max(0, rows.length - pageRows),
+    first = Math.max(0, Math.min(chosen, last));
+  // The oldest time is the widest, because it is the first to have a date.
+  const timeWidth = 8.5 * clock(rows[first]!.waited, live.now()).length;
+  const turn = (label: string, target: number, possible: boolean) => (
+    <button type="button" aria-disabled={!possible || undefined} onClick={() => choose(target)}>
+      {label}
+    </button>
+  );
   return (
-    <div
-      class="timeline-chart"
-      tabIndex={0}
-      role="group"
-      aria-label="Chart"
-      onScroll={(event) => setTop(Math.floor(event.currentTarget.scrollTop / rowPx))}
-    >
+    <div class="timeline-chart" style={{ "--time-width": `${timeWidth}px` }}>
+      {last > 0 && (
+        <div class="timeline-pages row">
+          {turn("Oldest", 0, first > 0)}
+          {turn("Earlier", first - pageRows, first > 0)}
+          {turn("Later", first + pageRows, first < last)}
+          {turn("Newest", Infinity, first < last)}
+          <span class="sub" role="status">
+            Rows {count(first + 1)} to {count(first + pageRows)}
+          </span>
+        </div>
+      )}
       <div class="timeline-axis small dim">
+        <span class="timeline-time">Time</span>
         <span>Name</span>
         <span class="timeline-status">State</span>
-        <span class="timeline-times">
-          <At ms={axis.begin} />
-          <span>+{duration(axis.end - axis.begin)}</span>
-        </span>
+        <span class="timeline-track num">{axis.begin > 0 && `+${duration(axis.end - axis.begin)}`}</span>
         <span class="num">Duration</span>
         <span class="num timeline-cost">Cost</span>
       </div>
-      <ul aria-label="Attempts, steps, children and signals" style={{ "--rows": String(rows.length) }}>
-        {rows.slice(first, first + rowsInSight + 2 * spareRows).map((row, i) => (
-          <li
-            key={row.key}
-            class={`timeline-${row.type}`}
-            aria-setsize={rows.length}
-            aria-posinset={first + i + 1}
-            style={{ "--row": String(first + i) }}
-          >
-            <Line id={id} row={row} axis={axis} />
-          </li>
+      <ul aria-label="Rows of the timeline">
+        {rows.slice(first, first + pageRows).map((row) => (
+          <Item key={row.key} job={job} row={row} axis={axis} opened={() => choose(first)} />
         ))}
       </ul>
     </div>
   );
 }
 
-function Line({ id, row, axis }: { id: string; row: Row; axis: Axis }) {
-  const { type, name, state, status, waited, from, checkpoint } = row,
+function Item({ job, row, axis, opened }: { job: Job; row: Row; axis: Axis; opened: () => void }) {
+  const [open, setOpen] = useState(false);
+  return (
+    <li class={`timeline-${row.type}`}>
+      <details
+        onToggle={({ currentTarget }) => {
+          setOpen(currentTarget.open);
+          if (currentTarget.open) opened();
+        }}
+      >
+        <summary>
+          <span class="timeline-time dim">
+            <At ms={row.waited} />
+          </span>
+          {row.type === "event" ? (
+            <span class="timeline-name sub">
+              <span>
+                <Said text={row.name} />
+              </span>
+            </span>
+          ) : (
+            <Line row={row} axis={axis} />
+          )}
+        </summary>
+        {open && <RowDetails job={job} row={row} />}
+      </details>
+    </li>
+  );
+}
+
+function Line({ row, axis }: { row: Row; axis: Axis }) {
+  const { type, name, note, state, status, waited, from } = row,
     works = type === "attempt" || type === "step" || row.to > from,
-    isPoint = !works && (type === "cursor" || !!checkpoint || state === "timed_out");
+    isPoint = !works && (!!row.checkpoint || state === "timed_out"),
+    began = works ? from : waited;
   return (
     <>
       <span class="timeline-name">
-        {type !== "attempt" && <span class="dim small">{type}</span>}
-        {row.job ? (
-          <a href={to(["jobs", row.job])} title={name}>
-            {name}
-          </a>
-        ) : checkpoint ? (
-          <button type="button" title={name} onClick={() => showValue(id, row, checkpoint)}>
-            {name}
-          </button>
-        ) : (
-          <span title={name}>{name}</span>
-        )}
+        {type !== "attempt" && <span class="timeline-type dim small">{type}</span>}
+        <span class="timeline-title" title={name}>
+          {name}
+        </span>
+        {note && <span class="timeline-remark sub small">{note}</span>}
       </span>
       <span class={`st ${state}`} title={status}>
         <Glyph of={state} />
@@ -229,60 +231,9 @@ function Line({ id, row, axis }: { id: string; row: Row; axis: Axis }) {
         )}
       </span>
       <span class="num nw sub">
-        {works ? duration(row.to - from) : from > waited && duration(from - waited)}
+        {row.ongoing ? <Since ms={began} /> : (works || from > waited) && duration(row.to - began)}
       </span>
       <span class="num nw sub timeline-cost">{row.cost && count(row.cost)}</span>
-    </>
-  );
-}
-
-function showValue(id: string, { type, name }: Row, checkpoint: JobCheckpoint): void {
-  ask({
-    title: `Value of the ${type}`,
-    body: <Value key={`${type} ${name}`} id={id} checkpoint={checkpoint} />,
-  });
-}
-
-function Value({ id, checkpoint }: { id: string; checkpoint: JobCheckpoint }) {
-  const [found, setFound] = useState<{ checkpoints?: JobCheckpoint[]; error?: string }>();
-  useEffect(() => {
-    read("ResumeService/ListCheckpoints", {
-      id,
-      type: checkpoint.type,
-      name: checkpoint.name,
-      values: true,
-    }).then(setFound, (error: Error) => setFound({ error: error.message }));
-  }, []);
-  const current = found?.checkpoints?.[0],
-    { name, savedMs, job, attempt, by, sizeBytes } = current ?? checkpoint,
-    isSignal = checkpoint.type === "CHECKPOINT_TYPE_SIGNAL";
-  return (
-    <>
-      <p class="text">
-        <b>{name}</b>
-      </p>
-      <p class="sub text">
-        {bytes(sizeBytes)}, {isSignal ? "received" : "saved"} <At ms={savedMs} />
-        {isSignal ? by && ` from ${by}` : ` by attempt ${num(attempt)}`}
-        {job && job !== id && (
-          <>
-            , inherited from job <JobLink id={job} />
-          </>
-        )}
-      </p>
-      {current?.value ? (
-        <Preformatted text={indentJson(textOf(current.value))} />
-      ) : (
-        <p role="status">
-          {!found
-            ? "Loading…"
-            : found.error
-              ? `The value could not be loaded: ${found.error}`
-              : current
-                ? "The value is empty."
-                : "The value has been deleted."}
-        </p>
-      )}
     </>
   );
 }

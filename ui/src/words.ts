@@ -171,6 +171,9 @@ export function bytes(value: string | number | undefined): string {
 export const shell = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
+/** shellName is shell for a name from a user. It returns NAME for one that is unsafe to paste or looks like a flag. */
+export const shellName = (name = ""): string => (name && !/^-|\p{C}/u.test(name) ? shell(name) : "NAME");
+
 export const states = [
   "scheduled",
   "pending",
@@ -184,9 +187,17 @@ export const states = [
 /** shownStates adds "retrying", which is a part of "scheduled". */
 export const shownStates = ["scheduled", "retrying", ...states.slice(1)];
 
-/** counted returns the field of QueueCounts for a state. */
-export const counted = (state: string): keyof QueueCounts =>
-  state === "timed_out" ? "timedOut" : (state as keyof QueueCounts);
+/** stateFlags are the parts of "scheduled" that a filter line accepts as states. */
+export const stateFlags = ["retrying", "suspended"] as const;
+
+/** retriedCount returns how many jobs of a state were retried, for the states of failures. */
+export const retriedCount = (counts: QueueCounts | undefined, state: string): number =>
+  num(state === "failed" ? counts?.failedRetried : state === "timed_out" ? counts?.timedOutRetried : 0);
+
+/** stateCount returns the number of jobs in one of shownStates. With onlyOpen, it omits retried failures. */
+export const stateCount = (counts: QueueCounts | undefined, state: string, onlyOpen: boolean): number =>
+  num(counts?.[state === "timed_out" ? "timedOut" : (state as keyof QueueCounts)]) -
+  (onlyOpen ? retriedCount(counts, state) : 0);
 
 const fields = {
   queue: "queue",
@@ -197,6 +208,7 @@ const fields = {
   key: "idempotencyKey",
   worker: "worker",
   error: "errorContains",
+  signal: "signal",
 } as const;
 const units: Record<string, number> = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
 
@@ -208,7 +220,7 @@ function instant(text: string, now: number): number | undefined {
 }
 
 /** filterNames lists the names that a filter line can use. */
-export const filterNames = `state, ${Object.keys(fields).join(", ")}, batch, parent, label, since or until`;
+export const filterNames = `state, ${Object.keys(fields).join(", ")}, batch, parent, label, retried, since or until`;
 
 const quoted = /"((?:\\.|[^"\\])*)"/gs;
 const words = (line: string): string[] => line.match(/(?:"(?:\\.|[^"\\])*"|\S)+/gs) ?? [];
@@ -227,34 +239,54 @@ const flags = new Map([
   ["key", "idempotency-key"],
 ]);
 
-/** flagsOf returns the CLI flags for a filter line. */
-export const flagsOf = (line: string): string =>
-  terms(line)
+/** flagsOf returns the CLI flags for a filter line. notRetried is that of the parsed filter. */
+export const flagsOf = (line: string, notRetried = false): string =>
+  terms(without(line, "retried"))
     .map(([name, value]) => {
       if (isJobId(name, value)) return `--id ${name}`;
-      if (name === "state" && value === "retrying") return "--retrying";
+      if (name === "state" && stateFlags.some((flag) => flag === value)) return `--${value}`;
       return `--${shell(flags.get(name) ?? name)} ${shell(value)}`;
     })
+    .concat(notRetried ? "--not-retried" : [])
     .join(" ");
 
-/** parse a filter line such as state:failed queue:image since:2h. wrong says what is no filter, and what to write. */
-export function parse(line: string, now = Date.now()): { filter: JobFilter; wrong: string[] } {
+/** withRetried is the term that adds the retried jobs to a list of failures. */
+export const withRetried = "retried:show";
+export const showsRetried = (line: string): boolean => words(line).includes(withRetried);
+
+/** listsFailures reports whether a filter has only the states of failures. */
+export const listsFailures = ({ states }: JobFilter): boolean =>
+  !!states?.every((state) => state === "JOB_STATE_FAILED" || state === "JOB_STATE_TIMED_OUT");
+
+/**
+ * parse a filter line such as state:failed queue:image since:2h. wrong says what is no filter, and what to
+ * write. Without format10, the filter has no field that an older node would reject or ignore.
+ */
+export function parse(
+  line: string,
+  now = Date.now(),
+  format10 = true,
+): { filter: JobFilter; wrong: string[] } {
   const filter: JobFilter = {},
     wrong: string[] = [];
   for (const [name, value] of terms(line)) {
     const at = name === "since" || name === "until" ? instant(value, now) : undefined;
     if (isJobId(name, value)) (filter.ids ??= []).push(name);
-    else if (Object.hasOwn(fields, name) && value) filter[fields[name as keyof typeof fields]] = value;
+    else if (!format10 && (name === "signal" || (name === "state" && value.includes("suspended"))))
+      wrong.push(`${name}:${value} needs format version 10. Finish upgrading the cluster to use it.`);
+    else if (name === "retried") {
+      if (!showsRetried(line)) wrong.push(`Write ${withRetried} to include the failures that were retried.`);
+    } else if (Object.hasOwn(fields, name) && value) filter[fields[name as keyof typeof fields]] = value;
     else if (name === "batch" && isJobId(value, "")) filter.batch = value;
     else if (name === "batch") wrong.push("batch: needs the ID of a batch, such as batch:40.");
     else if (name === "parent" && isJobId(value, "")) filter.parent = value;
     else if (name === "parent") wrong.push("parent: needs the ID of a job, such as parent:40.");
     else if (name === "state" && value) {
       for (const state of value.split(",")) {
-        if (state === "retrying") filter.retrying = true;
+        if (state === "retrying" || state === "suspended") filter[state] = true;
         else if ((states as readonly string[]).includes(state))
           (filter.states ??= []).push(("JOB_STATE_" + state.toUpperCase()) as JobState);
-        else wrong.push(`Unknown state "${state}". Use one of ${shownStates.join(", ")}.`);
+        else wrong.push(`Unknown state "${state}". Use one of ${[...states, ...stateFlags].join(", ")}.`);
       }
     } else if (name === "label" && value.includes("=")) {
       const i = value.indexOf("=");
@@ -269,11 +301,12 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
         `"${name}" is not a valid filter. Use a job ID or name:value, where the name is ${filterNames}.`,
       );
   }
-  if (filter.retrying) {
+  for (const flag of stateFlags.filter((one) => filter[one])) {
     if (filter.states)
-      wrong.push("state:retrying cannot be combined with other states. Search for them separately.");
+      wrong.push(`state:${flag} cannot be combined with other states. Search for them separately.`);
     filter.states = ["JOB_STATE_SCHEDULED"];
   }
+  if (format10 && listsFailures(filter) && !showsRetried(line)) filter.notRetried = true;
   return { filter, wrong };
 }
 

@@ -10,7 +10,7 @@ import {
   type WorkerBackoff,
 } from "./api.js";
 import { Empty, Page } from "./frame.js";
-import { hasRepairs } from "./job-actions.js";
+import { hasRepairs } from "./format-version.js";
 import { live, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, At, JobLink, may, Name, Panel, Said, Since, userName } from "./parts.js";

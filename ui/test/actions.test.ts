@@ -14,6 +14,7 @@ import {
   getJob,
   inspect,
   markup,
+  openRow,
   sees,
   signed,
   signInAs,
@@ -48,7 +49,8 @@ test("a retrying job shows its attempts, and can be updated, run, cancelled and 
   await inspect("queues");
   await signed.shows("queues/mail", /1 job is waiting to retry/, /retrying 1 pending 0/, /Throughput/);
   await inspect("queue");
-  await signed.shows(`jobs/${id}`, /retrying/, /Attempt 1 failed \d+( ms|s), started .* on worker0123/);
+  await signed.shows(`jobs/${id}`, /retrying/, /Attempt 1 SMTPError.* failed \d+( ms|s)/);
+  await openRow("Attempt 1", /^worker0123/);
   const error = page.getByRole("region", { name: "Error" }).locator("pre");
   assert.match(await error.innerText(), /\n {4}connect\(\)\nSMTPError: <img/);
   assert.match(await error.evaluate((pre) => getComputedStyle(pre).fontFamily), /monospace/);
@@ -76,9 +78,10 @@ test("a retrying job shows its attempts, and can be updated, run, cancelled and 
   await button("Run now").waitFor({ state: "detached" });
   const claim = (await worker.claim(0))!;
   await worker.progress(claim, 0.5, "\x1b[1mhalfway", `\x1b[32msent\x1b[0m ${markup}\n`);
-  await signed.shows(`jobs/${id}`, /sent <img/, /Attempt 2 running .* Attempt 1 failed .* SMTPError/);
+  await signed.shows(`jobs/${id}`, /sent <img/, /Attempt 1 SMTPError.* failed .* Attempt 2 running/);
   assert.equal(await button(/Change|Delete/).count(), 0);
-  await page.locator(".attempts summary").click();
+  await openRow("Attempt 1", "connect()");
+  await openRow("Attempt 2", "sent <img");
   await inspect("job-running");
 
   await button("Cancel").click();

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
   button,
+  choose,
   confirm,
   dialog,
   enqueue,
@@ -96,7 +97,11 @@ test("a job from the form waits for other jobs, and links to the one that cancel
   await signed.shows(`jobs/${id}`, new RegExp(`because its prerequisite, job ${first}, did not succeed`));
   await inspect("dependency-cancelled");
   await button("Retry…").click();
+  await dialog().getByText("2 jobs will run again").waitFor();
+  await choose("Only this job");
+  await dialog().getByRole("alert").getByText(`runs without its prerequisite job ${first}`).waitFor();
   assert.match(await dialog().innerText(), /takes this job's place/);
+  await inspect("retry-without-prerequisite");
   await confirm("Retry");
   await sees("whose place this job took");
   await sees("1 of 2 finished");

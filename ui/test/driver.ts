@@ -39,6 +39,20 @@ export const input = (label: string) => dialog().getByLabel(label, { exact: true
 export const button = (name: string | RegExp) => signed.page.getByRole("button", { name, exact: true });
 export const sees = (text: string | RegExp) => signed.page.getByText(text).first().waitFor();
 
+/** rows are those of a job's timeline. */
+export const rows = () =>
+  signed.page.getByRole("list", { name: "Rows of the timeline" }).getByRole("listitem");
+export const row = (name: string) => rows().filter({ has: signed.page.getByTitle(name, { exact: true }) });
+
+/** openRow opens a row of the timeline, and waits until it has the text. */
+export async function openRow(name: string, text: string | RegExp): Promise<void> {
+  await row(name).last().locator("summary").click();
+  await row(name).last().locator(".timeline-details").getByText(text).first().waitFor();
+}
+
+/** choose selects a choice of the retry dialog. */
+export const choose = (label: string) => dialog().getByRole("radio", { name: label }).check();
+
 export async function fill(values: Record<string, string>): Promise<void> {
   for (const [label, value] of Object.entries(values)) await input(label).fill(value);
 }

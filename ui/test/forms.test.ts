@@ -5,6 +5,7 @@ import { queueFields } from "../src/options.gen.js";
 import {
   button,
   call,
+  choose,
   confirm,
   dialog,
   enqueue,
@@ -85,7 +86,8 @@ test("a job is retried with an edited payload, and large integers keep their dig
   await signInAs("client", { users: ["ana"], queues: ["edit"] });
   await signed.shows(`jobs/${id}`, /12345678901234567891/);
   await inspect("job-failed");
-  await button("Edit and retry…").click();
+  await button("Retry…").click();
+  await choose("With another payload");
   assert.equal(await input("Payload").inputValue(), payload);
   const edited = payload.replace("1.10", "2.50");
   await fill({ Payload: edited });
@@ -95,7 +97,8 @@ test("a job is retried with an edited payload, and large integers keep their dig
   assert.deepEqual([json, retryOf, (await getJob(id)).json], [edited, id, payload]);
 
   await failNext(worker, "again", true);
-  await button("Edit and retry…").click();
+  await button("Retry…").click();
+  await choose("With another payload");
   await input("Payload format").selectOption("base64");
   await confirm("Retry", /not valid base64/);
   await fill({ Payload: "/wAB" });

@@ -4,6 +4,7 @@ import type { Job } from "../src/api.js";
 import {
   button,
   call,
+  choose,
   confirm,
   dialog,
   enqueue,
@@ -61,7 +62,7 @@ test("a pipeline shows its failure in context, and a repair first says what will
     worker = await startWorker("book");
   await signInAs("client", { users: ["ana"] });
   await signed.shows(`jobs/${publish}`, /It is held up by job/, /callback/);
-  assert.equal(await button(/Repair/).count(), 0);
+  assert.equal(await button(/Retry/).count(), 0);
   for (const id of [book, order]) await client.job(id).seal();
   for (let i = 0; i < 3; i++) await succeedNext(worker);
   await failNext(worker, `${markup} no ink`, true);
@@ -84,19 +85,17 @@ test("a pipeline shows its failure in context, and a repair first says what will
 
   await signInAs("viewer", { users: ["ana"] });
   await signed.shows(`jobs/${order}`, /no ink/);
-  assert.equal(await button(/Repair/).count(), 0);
+  assert.equal(await button(/Retry/).count(), 0);
 
   await signInAs("client", { users: ["ana"] });
   await signed.shows(`jobs/${pages[0]}`, /Pipeline/);
-  await button(`Repair job ${book}…`).click();
+  await button(`Retry job ${book}…`).click();
   await dialog().getByText("5 jobs will run again").waitFor();
   const planned = await dialog().locator("tbody td:first-child").allInnerTexts();
   assert.deepEqual(planned, [order, book, pages[2], publish, report]);
   assert.equal((await getJob(book)).retriedAs, undefined);
   await inspect("repair");
-  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
-  await sees("The repair retried 5 jobs.");
-  await confirm("Close");
+  await confirm("Retry 5");
 
   await signed.shows(`jobs/${book}`, new RegExp(`retry of ${pages[2]}`));
   await succeedNext(worker);
@@ -106,7 +105,7 @@ test("a pipeline shows its failure in context, and a repair first says what will
   await row(await retryOf(book))
     .getByRole("link", { name: book, exact: true })
     .waitFor();
-  assert.equal(await button(/Repair/).count(), 0);
+  assert.equal(await button(/Retry/).count(), 0);
   await inspect("pipeline-repaired");
 });
 
@@ -129,11 +128,9 @@ test("an old failure in a large batch comes first, and is repaired while the bat
   await button("Show more members").click();
   await rows().nth(41).waitFor();
 
-  await button("Repair…").click();
+  await button("Retry…").click();
   await dialog().getByText("1 job will run again").waitFor();
-  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
-  await sees("The repair retried 1 job.");
-  await confirm("Close");
+  await confirm("Retry");
   await row(bad).waitFor({ state: "detached" });
 });
 
@@ -144,10 +141,12 @@ test("a repair says which job it cannot retry, before and afterwards", async () 
   await failNext(await startWorker("refused"), "no ink", true);
   await signed.client.job(unwanted).cancel();
   await signed.shows(`jobs/${batch}`, /no ink/);
-  await button("Repair…").click();
+  await button("Retry…").click();
   await dialog().getByText(`Job ${unwanted} cannot be retried`).waitFor();
   await inspect("repair-refused");
-  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
+  await dialog()
+    .getByRole("button", { name: /^Retry/ })
+    .click();
   await dialog().getByText(`Job ${unwanted} was not retried`).waitFor();
   await inspect("repair-result");
   await confirm("Close");
@@ -170,11 +169,11 @@ test("a long chain is loaded in parts and is not indented, and all matches can b
   await inspect("chain");
 
   await signed.shows("jobs?f=queue:chain+state:failed", /1 matching job/);
-  await button("Repair all matching jobs").click();
+  await button("Retry all matching jobs").click();
   await dialog().getByText("150 jobs will run again").waitFor();
   await dialog().getByText("and 50 more").waitFor();
-  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
-  await dialog().getByText("The repair retried 150 jobs.").waitFor();
+  await confirm("Retry 150");
+  await sees("Retried 150 jobs.");
   const filter = { queue: "chain", states: ["JOB_STATE_SCHEDULED", "JOB_STATE_PENDING"] };
   assert.equal((await call<{ jobs: Job[] }>("JobService/List", { filter, limit: 1000 })).jobs.length, 150);
 });
@@ -186,7 +185,7 @@ test("a superseded job links to the newer one, and cannot be retried", async () 
   await failNext(await startWorker("index"), "broken", true);
   const newer = await enqueue("index", { options });
   await signed.shows(`jobs/${old}`, new RegExp(`superseded by job ${newer}, a newer change`));
-  assert.equal(await button(/Retry|Repair|Edit/).count(), 0);
+  assert.equal(await button(/Retry/).count(), 0);
 });
 
 test("a repair that continues says so, and an older cluster gets no new field", async () => {
@@ -198,21 +197,32 @@ test("a repair that continues says so, and an older cluster gets no new field", 
     route.fulfill({ json: { repair: { retried: "70000", inProgress: true } } }),
   );
   await signed.shows(`jobs/${first.id}`, /Pipeline/);
-  await button("Repair…").click();
+  await button("Retry…").click();
   await dialog().getByText("At least 70,000 jobs will run again").waitFor();
-  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
-  await sees("The cluster continues it");
+  await button("Retry 70,000").click();
+  await sees("The cluster continues the repair");
 
-  await page.route("**/fairlane.v1.ClusterService/Status", async (route) =>
-    route.fulfill({ json: { ...((await (await route.fetch()).json()) as object), clusterRules: 8 } }),
-  );
-  await signed.shows("jobs?f=queue:old", /All matches/);
-  const sent: string[] = [];
-  page.on("request", (request) => sent.push(request.postData() ?? ""));
-  await button("Retry all matching jobs").waitFor();
-  assert.equal(await button(/Repair/).count(), 0);
-  await signed.shows(`jobs/${second.id}`, /Pipeline/);
-  await button("Retry…").waitFor();
-  assert.equal(await button(/Repair/).count(), 0);
-  assert.doesNotMatch(sent.join(), /dependents|repair/);
+  for (const [clusterRules, tooNew] of [
+    [9, /notRetried|suspended|"signal"|"kept"|"replay"|fromStep/],
+    [8, /notRetried|suspended|"signal"|dependents|repair/],
+  ] as const) {
+    await signInAs("client", { users: ["ana"] });
+    const sent: string[] = [];
+    await signed.page.route("**/fairlane.v1.ClusterService/Status", async (route) =>
+      route.fulfill({ json: { ...((await (await route.fetch()).json()) as object), clusterRules } }),
+    );
+    signed.page.on("request", (request) => sent.push(request.postData() ?? ""));
+    await signed.shows("jobs?f=queue:old+state:suspended+signal:go", /signal:go needs format version 10/);
+    await signed.shows("jobs?f=queue:old+state:failed", /All matches/);
+    await button("Retry all matching jobs").click();
+    await dialog().getByText("will run again").waitFor();
+    await signed.shows(`jobs/${second.id}`, /Pipeline/);
+    await button("Retry…").click();
+    await choose("Only this job");
+    await dialog().getByText("1 job will run again").waitFor();
+    assert.equal(await dialog().getByRole("radio", { name: "repair" }).count(), clusterRules - 8);
+    assert.doesNotMatch(sent.join(), tooNew);
+    assert.doesNotMatch(sent.join(), /"id":"\d+","dryRun"/);
+    await signed.page.unrouteAll({ behavior: "ignoreErrors" });
+  }
 });

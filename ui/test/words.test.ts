@@ -40,8 +40,25 @@ test("a filter line becomes the filter of the API", () => {
     labels: { tenant: "7=8" },
     enqueuedFromMs: String(now - 2 * 36e5),
     idPrefix: "12",
+    notRetried: true,
   });
   assert.deepEqual(parse("", now), { filter: {}, wrong: [] });
+});
+
+test("lists of failures omit retried jobs, and an older cluster gets no new field", () => {
+  const failed = { states: ["JOB_STATE_FAILED"] };
+  assert.deepEqual(parse("state:failed retried:show"), { filter: failed, wrong: [] });
+  assert.equal(parse("state:failed,cancelled").filter.notRetried, undefined);
+  assert.equal(flagsOf("state:failed", true), "--state failed --not-retried");
+  assert.equal(flagsOf("state:suspended signal:a:b retried:show"), "--suspended --signal a:b");
+  assert.deepEqual(parse("state:suspended signal:a:b").filter, {
+    states: ["JOB_STATE_SCHEDULED"],
+    suspended: true,
+    signal: "a:b",
+  });
+  assert.deepEqual(parse("state:failed", now, false).filter, failed);
+  const old = parse("state:suspended signal:a", now, false);
+  assert.deepEqual([old.filter, old.wrong.length], [{}, 2]);
 });
 
 test("what is no filter is named, with what to write", () => {
