@@ -15,13 +15,13 @@ async function until(file: string, { signal }: DurableRun): Promise<void> {
 }
 
 export default {
-  async hang({ log }: { log: string }, run: DurableRun) {
+  hang: async ({ log }: { log: string }, run: DurableRun) => {
     await run.step("quick", () => 1);
     await run.step("outer", () => run.step("inner", () => until(log + ".go", run)));
     await until(log + ".end", run);
   },
 
-  async review({ log }: { log: string }, run: DurableRun) {
+  review: async ({ log }: { log: string }, run: DurableRun) => {
     const first = await run.step("first", () => existsSync(log));
     const isGood = await run.step("answer", () => (run.setCost(7), existsSync(log)));
     await run.step("check", () => {
@@ -30,7 +30,7 @@ export default {
     return [first, await run.waitForSignal("approved", { timeoutMs: 600_000 })];
   },
 
-  async traced(_: unknown, run: DurableRun) {
+  traced: async (_: unknown, run: DurableRun) => {
     const value = await run.step("outer", () => run.step("inner", () => 1)),
       own = new Own(),
       caught = await run.step("bad", () => Promise.reject(own)).catch((error: unknown) => error);

@@ -8,7 +8,9 @@ import type { Step } from "./steps.js";
 
 /** stepLayers returns the `aroundStep` methods of this thread's middleware. */
 export function stepLayers({ middleware, run }: Running, name: string): Layer[] {
-  return middleware.filter((one) => one.aroundStep).map((one) => (next) => one.aroundStep!(run, name, next));
+  return middleware
+    .filter((one) => one.aroundStep !== undefined)
+    .map((one) => (next) => one.aroundStep!(run, name, next));
 }
 
 /** mainThreadLayer stands for the main thread's middleware in a handler thread. */
