@@ -87,6 +87,7 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 		now.Queues[i].WithinColdStart = within[now.Queues[i].Queue.GetName()]
 		now.Queues[i].Why = hideQueues(ctx, reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId())))
 	}
+	now.Queues = append(now.Queues, s.unservedJobs(ctx, insight, reasons, &now)...)
 	now.Failures = s.failures.Select(now.ClockMs-time.Hour.Milliseconds(), func(k failures.Kind) bool { return selected(k.Queue) && c.SeesName(k.Queue) })
 	now.Attempts = s.failingAttempts(ctx, insight, loads, now.ClockMs)
 	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })

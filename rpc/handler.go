@@ -95,6 +95,7 @@ type server struct {
 	quotas      knownQuotas
 	lastDemands knownDemands
 	shortages   knownShortages
+	unserved    unservedSearch
 	incidents   atomic.Uint64
 	serving     atomic.Bool  // see awaitsRestore
 	streams     atomic.Int64 // of workers, open here

@@ -66,6 +66,15 @@ type WaitingQueue struct {
 	Why *fsm.WhyAnswer
 	// WithinColdStart is true while a missing worker is expected.
 	WithinColdStart bool
+	// Later is true if Why and OldestWaitMs describe not the oldest job, but a later one that no
+	// worker can run.
+	Later bool
+}
+
+// CanHideUnserved reports whether a job that lacks a worker, and deserves an alert for that, could
+// be waiting behind the oldest one.
+func (q WaitingQueue) CanHideUnserved() bool {
+	return q.Why.Lane != nil && q.OldestWaitMs >= leastStuckMs && q.Queue.GetCounts().GetPending() > 1 && !q.Queue.GetPaused() && !q.WithinColdStart
 }
 
 // Alerts of a situation, worst first.
@@ -230,10 +239,15 @@ func certificateAlert(c *v1.Certificate, id, node string, clockMs int64) *v1.Ale
 // queueAlert says what keeps the oldest job of a queue from starting, if that does not end by itself, or takes long.
 func queueAlert(q WaitingQueue, nowMs int64) *v1.Alert {
 	name, counts := q.Queue.GetName(), q.Queue.GetCounts()
+	job, subject := "the oldest job", "the oldest"
+	if q.Later {
+		job = fmt.Sprintf("job %d", q.Why.Job.GetId())
+		subject = job
+	}
 	stuck := q.Why.Lane == nil && q.Why.Job.GetState() == logv1.State_STATE_PENDING // no lane can take it
 	alert := &v1.Alert{
 		Level: v1.AlertLevel_ALERT_LEVEL_BAD, Queue: name, Job: q.Why.Job.GetId(), User: q.Why.Job.GetUser(), Count: counts.GetPending(), SinceMs: nowMs - q.OldestWaitMs,
-		Detail: fmt.Sprintf("The queue has %s, and the oldest has waited %s.", countText(counts.GetPending(), "pending job", "pending jobs"), roughSpan(q.OldestWaitMs)),
+		Detail: fmt.Sprintf("The queue has %s, and %s has waited %s.", countText(counts.GetPending(), "pending job", "pending jobs"), subject, roughSpan(q.OldestWaitMs)),
 	}
 	bound := make(map[fsm.ConstraintKind]*fsm.Constraint)
 	for i := range q.Why.Constraints {
@@ -255,13 +269,13 @@ func queueAlert(q WaitingQueue, nowMs int64) *v1.Alert {
 	case bound[fsm.BoundNoLane] != nil:
 		alert.Kind, alert.Title = "no_lane", "No worker serves queue "+name+"."
 	case stuck && slices.ContainsFunc(q.Why.Constraints, func(c fsm.Constraint) bool { return c.Kind == fsm.BoundWorkerResource && tooSmall(c) }):
-		alert.Kind, alert.Title = "lane_too_small", "No worker has the memory and resources that the oldest job in queue "+name+" needs."
+		alert.Kind, alert.Title = "lane_too_small", "No worker has the memory and resources that "+job+" in queue "+name+" needs."
 		alert.Detail += " " + upperFirst(waitText(q.Why)) + "."
 	case stuck && bound[fsm.BoundLaneMemory] != nil:
-		alert.Kind, alert.Title = "lane_too_small", fmt.Sprintf("The oldest job in queue %s is too large for every lane: it needs %s, and the largest lane that serves it has %s.", name,
+		alert.Kind, alert.Title = "lane_too_small", fmt.Sprintf("%s in queue %s is too large for every lane: it needs %s, and the largest lane that serves it has %s.", upperFirst(job), name,
 			spacedMemory(bound[fsm.BoundLaneMemory].Value), spacedMemory(largestLane(q.Why)))
 	case stuck:
-		alert.Kind, alert.Title = "no_lane", "No worker can run the oldest job in queue "+name+"."
+		alert.Kind, alert.Title = "no_lane", "No worker can run "+job+" in queue "+name+"."
 		alert.Detail += " " + upperFirst(waitText(q.Why)) + "."
 	case limitAlert(q.Why, alert), exhaustedAlert(q, alert):
 	case q.OldestWaitMs < leastLimitMs:
