@@ -115,7 +115,7 @@ func (s *server) putKey(ctx context.Context, r *v1.PutKeyRequest) (*v1.PutKeyRes
 		}
 		return &v1.PutKeyResponse{
 			Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Created: result.GetKey().GetCreated(), Position: convert.PositionOf(result),
-			Warnings: keyWarnings(r.GetKey()),
+			Warnings: append(keyWarnings(r.GetKey()), s.reuseWarnings(key.GetName(), result.GetKey().GetCreated())...),
 		}, nil
 	}
 }
@@ -135,6 +135,7 @@ func (s *server) tryPutKey(ctx context.Context, key *logv1.ApiKey, r *v1.PutKeyR
 	}
 	key.Secrets, key.CreatedMs, key.CreatedBy, key.LastUsedMs = old.GetSecrets(), old.GetCreatedMs(), old.GetCreatedBy(), old.GetLastUsedMs()
 	out := &v1.PutKeyResponse{Key: s.keyAnswer(key), Created: old == nil, Warnings: keyWarnings(r.GetKey())}
+	out.Warnings = append(out.Warnings, s.reuseWarnings(key.GetName(), old == nil)...)
 	if put := (&logv1.PutKey{}); r.GetSecretSha256() != "" {
 		if s.replaceSecret(put, old, r.GetSecretSha256(), formerTime); put.FormerExpiresMs != 0 {
 			out.Key.Secrets = append(out.Key.Secrets, &v1.KeySecret{})

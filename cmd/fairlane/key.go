@@ -253,7 +253,7 @@ node's machine.`,
 			return a.aboutFirstKey(err)
 		}
 		for _, warning := range res.GetWarnings() {
-			a.note("warning: %s", warning)
+			terminal.Printf(a.err, "warning: %s\n", warning) // also with -o json, because one concerns security
 		}
 		return a.printSecret(res, res.GetSecret(), fmt.Sprintf("created key %s: %s", res.GetKey().GetName(), keyText(res.GetKey())))
 	}

@@ -238,6 +238,7 @@ function NewKey({ done }: { done: () => void }) {
     [prefixText, setPrefix] = useState(prefixFilter),
     [wantsPause, setPause] = useState(false),
     [wantsChildren, setChildren] = useState(false),
+    [warnings, setWarnings] = useState<string[]>([]),
     [secret, setSecret] = useState("");
   const canHavePrefix = role !== "operator" && role !== "admin",
     prefix = canHavePrefix ? prefixText.trim() : "",
@@ -257,7 +258,8 @@ function NewKey({ done }: { done: () => void }) {
       },
       fresh = newSecret();
     try {
-      await set("KeyService/PutKey", { key, createOnly: true, secretSha256: sha256(fresh) });
+      const made = await set("KeyService/PutKey", { key, createOnly: true, secretSha256: sha256(fresh) });
+      setWarnings(made.warnings ?? []);
     } catch (error) {
       if (!(await isTaken(fresh, name).catch(timerOnly))) throw error;
     }
@@ -271,6 +273,11 @@ function NewKey({ done }: { done: () => void }) {
           Copy the secret of <b>{name}</b> now. It is not stored and cannot be shown again.
         </p>
         <Command text={secret} />
+        {warnings.map((text) => (
+          <p key={text} class="failed" role="alert">
+            Warning: {text}
+          </p>
+        ))}
       </div>
     );
   return (
