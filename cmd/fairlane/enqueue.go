@@ -36,10 +36,10 @@ to disk.
 
 The payload is the second argument, a file (@FILE) or stdin (-). It is usually JSON; other text and
 binary data are sent unchanged. Input that starts like JSON but is not valid JSON is rejected unless
-you pass --raw.
+you pass --raw. Without the dash, stdin is never read.
 
 Retry and timeout options that you omit come from the queue's settings, or else from the cluster's.
-docs/options.md lists every default.
+docs/options.md lists every default. The timeout of an attempt is --max-run, not --timeout.
 
 With --unique, a duplicate prints the ID of the job that holds the key. With --after, the job waits for
 other jobs. --open creates a batch: add its members with --batch, then run "fairlane job seal".
@@ -124,6 +124,9 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 	})
 	if err != nil {
 		return err
+	}
+	if len(args) == 1 {
+		a.warnOfUnreadInput(args[0])
 	}
 	if job.Deduplicated {
 		a.note("job %d %s", job.ID, duplicateText(given))

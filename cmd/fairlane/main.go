@@ -44,6 +44,7 @@ func main() {
 type app struct {
 	in       io.Reader
 	out, err io.Writer
+	args     []string // the command line
 	env      config.Lookup
 	names    func() []string // of the variables
 	// terminal: somebody can be asked on in.
@@ -81,7 +82,8 @@ func newApp(in io.Reader, out, err io.Writer, env config.Lookup) *app {
 // run executes one command line and gives the exit code of the process.
 func (a *app) run(ctx context.Context, args []string) int {
 	root := newRoot(a)
-	root.SetArgs(skipLeadingDashes(args))
+	a.args = skipLeadingDashes(args)
+	root.SetArgs(a.args)
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)

@@ -70,7 +70,7 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 		}
 		return pflag.NormalizedName(cmp.Or(otherSpellings[name], name))
 	})
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
+	root.SetFlagErrorFunc(a.flagError)
 	addGroup(root, "Getting started", newDevCmd(a), newDemoCmd(a), newDemoWorkerCmd(a))
 	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newGatewayCmd(a), newRunCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
@@ -117,12 +117,19 @@ func plainFlagError(text string) string {
 
 // prepare fills in the settings that the command line left out and checks what all verbs share.
 func (a *app) prepare(cmd *cobra.Command) error {
+	if err := a.checkConfigFlag(cmd); err != nil {
+		return err
+	}
 	file, err := a.file()
 	if err != nil {
 		return err
 	}
+	mistaken := mistakesTimeout(cmd)
 	if err := a.fill(cmd, file); err != nil {
 		return err
+	}
+	if mistaken {
+		a.warnOfTimeout()
 	}
 	if a.output != outputJSON { // errors are an object there
 		for _, note := range config.Misnamed(a.names(), config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable, httpKeyVariable)) {
