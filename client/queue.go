@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -47,23 +48,53 @@ func (set EnqueueOption) setQueue(s *fairlanev1.QueueSettings) error {
 	return nil
 }
 
+// QueueUnset removes settings from the queue, so that the cluster's value or the default applies
+// again. It takes the names in docs/options.md, such as "retention" or "max_attempts".
+func QueueUnset(names ...string) QueueOption { return queueUnset(names) }
+
+// queueUnset is a field of the request, which SetQueue fills in, and not one of the settings.
+type queueUnset []string
+
+func (queueUnset) setQueue(*fairlanev1.QueueSettings) error { return nil }
+
+// checkUnset fails if a node of an older release would ignore the names.
+func (c *Client) checkUnset(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	drops, err := compat.DropsUnset(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
+	})
+	if drops {
+		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.UnsetTooOld, Metadata: map[string]string{"code": "FL1109"}}
+	}
+	return err
+}
+
 // SetQueue changes the given settings of a queue and leaves the others unchanged. It creates the
 // queue if it does not exist. It requires the operator role.
 func (c *Client) SetQueue(ctx context.Context, name string, options ...QueueOption) (*fairlanev1.Queue, error) {
 	settings := &fairlanev1.QueueSettings{}
+	var unset []string
 	for _, option := range options {
+		if names, ok := option.(queueUnset); ok {
+			unset = append(unset, names...)
+		}
 		if err := option.setQueue(settings); err != nil {
 			return nil, err
 		}
 	}
-	if err := checkEncodes("queue", &fairlanev1.SetQueueRequest{Name: name, Settings: settings}); err != nil {
+	if err := checkEncodes("queue", &fairlanev1.SetQueueRequest{Name: name, Settings: settings, Unset: unset}); err != nil {
 		return nil, err
 	}
 	if err := c.checkQueueSettings(ctx, settings); err != nil {
 		return nil, err
 	}
+	if err := c.checkUnset(ctx, unset); err != nil {
+		return nil, err
+	}
 	res, err := numbered(ctx, c, true, (*node).SetQueue, func(r *fairlanev1.Repeat) *fairlanev1.SetQueueRequest {
-		return &fairlanev1.SetQueueRequest{Name: name, Settings: settings, Repeat: r}
+		return &fairlanev1.SetQueueRequest{Name: name, Settings: settings, Unset: unset, Repeat: r}
 	})
 	return res.GetQueue(), err
 }

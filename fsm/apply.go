@@ -256,7 +256,7 @@ func (m *machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.recordSchedule("put_schedule", op.PutSchedule.GetSchedule().GetName(), res)
 	case *logv1.Command_DeleteSchedule:
 		m.deleteSchedule(op.DeleteSchedule, res)
-		m.recordSchedule("delete_schedule", op.DeleteSchedule.GetName(), res)
+		m.recordScheduleDeletion(op.DeleteSchedule.GetName(), res)
 	case *logv1.Command_PauseSchedule:
 		m.pauseSchedule(op.PauseSchedule, res)
 		m.recordSchedule("pause_schedule", op.PauseSchedule.GetName(), res)

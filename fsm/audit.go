@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -61,10 +62,44 @@ func (m *machine) addAudit(a *logv1.AuditRecord) {
 	}
 }
 
+// trimRecords makes room for one more of the sender's records of these actions, of which it keeps
+// at most limit.
+func (m *machine) trimRecords(limit int, actions ...string) {
+	var oldest *logv1.AuditRecord
+	found := 0
+	m.audit.Reverse(func(a *logv1.AuditRecord) bool {
+		if a.By == m.batch.by && slices.Contains(actions, a.Action) {
+			oldest = a
+			found++
+		}
+		return found < limit
+	})
+	if found == limit {
+		m.audit.Delete(oldest)
+		m.bytes -= auditBytes(oldest)
+	}
+}
+
+// recordKeyDeletion records a deletion by an API key that is not an operator's. What is deleted has
+// no history of its own that could name the caller.
+func (m *machine) recordKeyDeletion(action string, about ...string) {
+	if m.batch.key != nil && m.batch.rules >= formatDeletions {
+		m.trimRecords(maxDeletionRecords, "delete_job", "delete_many", "delete_schedule")
+		m.record(action, about...)
+	}
+}
+
 // recordSchedule records what an operator did to a schedule, if it changed anything.
 func (m *machine) recordSchedule(action, name string, res *logv1.Result) {
 	if m.byOperator() && res.Refusal == nil && res.GetSchedule().GetChange() != logv1.ScheduleChange_SCHEDULE_CHANGE_UNCHANGED {
 		m.record(action, "schedule", name)
+	}
+}
+
+func (m *machine) recordScheduleDeletion(name string, res *logv1.Result) {
+	m.recordSchedule("delete_schedule", name, res)
+	if res.Refusal == nil && res.GetSchedule().GetChange() != logv1.ScheduleChange_SCHEDULE_CHANGE_UNCHANGED {
+		m.recordKeyDeletion("delete_schedule", "schedule", name)
 	}
 }
 

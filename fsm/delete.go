@@ -5,9 +5,13 @@ import (
 )
 
 func (m *machine) delete(id uint64, res *logv1.Result) {
-	if _, res.Refusal = m.deleteFinished(id); res.Refusal == nil && m.byOperator() {
+	if _, res.Refusal = m.deleteFinished(id); res.Refusal != nil {
+		return
+	}
+	if m.byOperator() {
 		m.record("delete_job", "job", number(id))
 	}
+	m.recordKeyDeletion("delete_job", "job", number(id))
 }
 
 // deleteMany has an outcome only for the jobs that it reaches within maxDeleteWork.
@@ -16,6 +20,7 @@ func (m *machine) deleteMany(jobs []uint64, res *logv1.Result) {
 		return
 	}
 	out := &logv1.ManyResult{}
+	var deleted []uint64
 	for work := 0; work < maxDeleteWork && len(out.Outcomes) < len(jobs); {
 		one := &logv1.ManyOutcome{Job: jobs[len(out.Outcomes)]}
 		out.Outcomes = append(out.Outcomes, one)
@@ -24,6 +29,12 @@ func (m *machine) deleteMany(jobs []uint64, res *logv1.Result) {
 			one.Changed, one.Refusal = refusal == nil, refusal
 			work += done
 		}
+		if one.Changed {
+			deleted = append(deleted, one.Job)
+		}
+	}
+	if len(deleted) > 0 {
+		m.recordKeyDeletion("delete_many", "jobs", decimal(int64(len(deleted))), "first", number(deleted[0]))
 	}
 	m.endMany("delete_many", out, res)
 }

@@ -142,7 +142,8 @@
 //	   idempotency keys are stored as digests, and their lifetime is a setting; jobs keep turns; a
 //	   queue's mode holds in the line "*"; shares count the slots that a job displaces; running and
 //	   failed steps, and the cost of each step; a success keeps the checkpoints without their values;
-//	   keep_step_values; retries from a step; repairs bring back what a failure cancelled before 9
+//	   keep_step_values; retries from a step; repairs bring back what a failure cancelled before 9;
+//	   a queue's settings can be unset; audit records of a client key's deletions
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -120,7 +120,7 @@ func (m *machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 			return workers
 		}
 	case *logv1.Command_SetQueue:
-		if k.GetAllowPause() && op.SetQueue != nil && op.SetQueue.Paused != nil && op.SetQueue.Settings == nil {
+		if k.GetAllowPause() && op.SetQueue != nil && op.SetQueue.Paused != nil && op.SetQueue.Settings == nil && len(op.SetQueue.Unset) == 0 {
 			return clients
 		}
 	case *logv1.Command_SetSettings:

@@ -38,6 +38,9 @@ func (m *machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 		return
 	}
 	settings := proto.CloneOf(old.GetSettings())
+	if res.Refusal = m.unsetSettings(settings, c.GetUnset()); res.Refusal != nil {
+		return
+	}
 	if c.GetSettings() != nil {
 		proto.Merge(settings, c.GetSettings())
 	}
@@ -60,14 +63,37 @@ func (m *machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 	res.Value = &logv1.Result_Queue{Queue: &logv1.QueueResult{Queue: m.queueView(rec)}}
 }
 
+// unsetSettings clears the named fields of a queue's settings or of its limits.
+func (m *machine) unsetSettings(s *logv1.QueueSettings, names []string) *logv1.Refusal {
+	for _, name := range names {
+		named := func(b bound) bool { return b.name == name && b.nested == nil && b.since <= m.rules }
+		if at := slices.IndexFunc(queueBounds, named); at >= 0 {
+			s.ProtoReflect().Clear(queueBounds[at].field)
+			continue
+		}
+		at := slices.IndexFunc(limitBounds, named)
+		if at < 0 {
+			return invalid("unset", name, "a setting of a queue")
+		}
+		if s.GetLimits() != nil {
+			s.GetLimits().ProtoReflect().Clear(limitBounds[at].field)
+		}
+	}
+	return nil
+}
+
 func (m *machine) recordQueue(c *logv1.SetQueue) {
 	if m.batch.key != nil {
-		m.trimPauseRecords()
+		m.trimRecords(maxPauseRecords, "pause_queue", "resume_queue")
 	}
 	switch {
 	case m.batch.rules < 7:
 	case c.Paused == nil:
-		m.record("set_queue", append([]string{"queue", c.GetName()}, settingsOf(c.GetSettings().ProtoReflect(), "")...)...)
+		about := append([]string{"queue", c.GetName()}, settingsOf(c.GetSettings().ProtoReflect(), "")...)
+		if len(c.GetUnset()) > 0 {
+			about = append(about, "unset", strings.Join(c.GetUnset(), ","))
+		}
+		m.record("set_queue", about...)
 	case c.GetPaused():
 		m.record("pause_queue", "queue", c.GetName())
 	default:

@@ -270,6 +270,8 @@ const (
 	// maxPauseRecords is how many audit records of its pauses and resumes a key with allow_pause
 	// keeps. Without it, a team could push every operator action out of the audit trail.
 	maxPauseRecords = 100
+	// maxDeletionRecords is the same for the deletions of a key that is not an operator's.
+	maxDeletionRecords = 100
 	// maxRepairReports is how many of the newest repairs have a report.
 	maxRepairReports = 1024
 	// mostEarlier is how many finishes of previous claims a job keeps.

@@ -22,6 +22,8 @@ const (
 	formatReplay    = 10
 	formatFull      = 10
 	formatTurns     = 10
+	formatUnset     = 10
+	formatDeletions = 10
 )
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.
@@ -61,6 +63,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 	case *logv1.Command_PutSchedule:
 		return jobNeeds(op.PutSchedule.GetSchedule().GetTemplate())
 	case *logv1.Command_SetQueue:
+		if len(op.SetQueue.GetUnset()) > 0 {
+			return formatUnset
+		}
 		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
 	case *logv1.Command_RetryMany:
 		if op.RetryMany.GetRepair() || op.RetryMany.GetNamed() || op.RetryMany.GetFresh() {

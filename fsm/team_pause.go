@@ -30,20 +30,3 @@ func (m *machine) mayPause(k *logv1.ApiKey, c *logv1.SetQueue) *logv1.Refusal {
 	}
 	return nil
 }
-
-// trimPauseRecords makes room among the sender's audit records for one more pause or resume.
-func (m *machine) trimPauseRecords() {
-	var oldest *logv1.AuditRecord
-	found := 0
-	m.audit.Reverse(func(a *logv1.AuditRecord) bool {
-		if a.By == m.batch.by && (a.Action == "pause_queue" || a.Action == "resume_queue") {
-			oldest = a
-			found++
-		}
-		return found < maxPauseRecords
-	})
-	if found == maxPauseRecords {
-		m.audit.Delete(oldest)
-		m.bytes -= auditBytes(oldest)
-	}
-}

@@ -59,6 +59,8 @@ func versionNeeded(request any) uint32 {
 		needs = compat.TimelineVersion
 	} else if addsLimit(request) {
 		needs = fsm.AddLimitRules
+	} else if r, ok := request.(*v1.SetQueueRequest); ok && len(r.GetUnset()) > 0 {
+		needs = compat.UnsetVersion
 	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {
 		needs = compat.ColdStartVersion
 	} else if r, ok := request.(*v1.SetSettingsRequest); ok && compat.SetsKeyLifetime(r.GetSettings()) {

@@ -97,6 +97,8 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	if err := check(&v1.UpdateJobRequest{Update: &v1.JobUpdate{Priority: new(int32)}}); err != nil {
 		t.Errorf("an update that format version 8 knows: %v", err)
 	}
+	rules.Store(9)
+	wantReason(t, check(&v1.SetQueueRequest{Unset: []string{"retention"}}), rpcerr.ClusterTooOld)
 	rules.Store(fsm.Rules)
 	if _, err := jobs.Enqueue(t.Context(), &v1.EnqueueRequest{Job: job}); err != nil {
 		t.Errorf("the leader was upgraded, and only this node's state is old: %v", err)

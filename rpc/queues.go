@@ -123,12 +123,13 @@ func checkSetQueue(r *v1.SetQueueRequest) error {
 	f.supported("settings", r.GetSettings())
 	f.ownOptions("settings", options.Queue, r.GetSettings())
 	f.nestedOptions("settings", options.Queue, r.GetSettings())
+	f.unset(r)
 	f.repeat("repeat", r.GetRepeat())
 	return f.result()
 }
 
 func setQueueCommand(r *v1.SetQueueRequest) *logv1.Command {
-	set := &logv1.SetQueue{Name: r.GetName(), Settings: convert.QueueSettingsFrom(r.GetSettings())}
+	set := &logv1.SetQueue{Name: r.GetName(), Settings: convert.QueueSettingsFrom(r.GetSettings()), Unset: unsetFields(r)}
 	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_SetQueue{SetQueue: set}}
 }
 

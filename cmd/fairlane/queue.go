@@ -10,7 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -83,13 +85,14 @@ func newQueueSetCmd(a *app) *cobra.Command {
 		Use: "set QUEUE", Short: "Change a queue's settings, creating the queue if needed", Args: cobra.ExactArgs(1),
 		Long: `Change the given settings of a queue, and create the queue if it does not exist. Other settings keep
 their values. Where a queue has no setting of its own, the cluster's applies. docs/options.md lists
-every default.
+every default. --unset removes a queue's own setting, so that it follows the cluster's again.
 
 A --limit is copied only to new jobs. If existing jobs lack it, the command prints their number and
 the command that adds the limit to them.`,
-		Example: "  fairlane queue set bulk --max-running 20 --retention 1h",
+		Example: "  fairlane queue set bulk --max-running 20 --retention 1h\n  fairlane queue set bulk --unset retention",
 	}
 	input.AddOptionFlags(set.Flags(), options.Queue)
+	unset := set.Flags().StringSlice("unset", nil, "remove these `settings` from the queue, such as retention,max-attempts; the cluster's value or the default then applies")
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		settings := &fairlanev1.QueueSettings{}
 		if err := input.ReadOptionFlags(cmd.Flags(), options.Queue, settings); err != nil {
@@ -98,7 +101,10 @@ the command that adds the limit to them.`,
 		if err := a.checkSupported(cmd.Context(), settings); err != nil {
 			return err
 		}
-		res, err := call(cmd.Context(), a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings})
+		if err := a.checkUnset(cmd.Context(), *unset); err != nil {
+			return err
+		}
+		res, err := call(cmd.Context(), a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings, Unset: *unset})
 		if err != nil {
 			return err
 		}
@@ -112,6 +118,20 @@ the command that adds the limit to them.`,
 		return err
 	}
 	return set
+}
+
+// checkUnset fails if a node of an older release would ignore the names.
+func (a *app) checkUnset(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	drops, err := compat.DropsUnset(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if drops {
+		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.UnsetTooOld}
+	}
+	return err
 }
 
 func (a *app) noteUncovered(list []*fairlanev1.UncoveredJobs) {

@@ -194,6 +194,9 @@ func drain(d *logv1.Drain, names logNames) string {
 
 func setQueue(q *logv1.SetQueue) string {
 	line := "set queue " + name(q.GetName()) + fields(q.GetSettings()) + flowWords(q.GetSettings().GetLimits())
+	for _, field := range q.GetUnset() {
+		line += " unset=" + name(field)
+	}
 	if q.Paused == nil {
 		return line
 	}

@@ -232,19 +232,25 @@ export const applyEdits = (fields: Field[], original: object, edits: Texts): Mes
 
 /** queuePatch returns only the edited settings, so that SetQueue keeps concurrent changes to others. */
 export const queuePatch = (fields: Field[], original: object, edits: Texts): Message =>
-  changed(fields, original, edits).reduce<Message>(
-    (patch, field) =>
-      withValue(patch, field.path, parseField(field, edits[field.name]!) ?? resetValue(field)),
-    {},
-  );
-
-/** resetValue is what SetQueue needs to reset a setting, because it ignores omitted ones. */
-function resetValue(field: Field): unknown {
-  if (field.inherited)
-    throw new FieldError(
-      field.name,
-      "a queue that has its own value cannot inherit the cluster's again. Enter a value.",
+  changed(fields, original, edits)
+    .filter((field) => !inheritsAgain(field, edits))
+    .reduce<Message>(
+      (patch, field) =>
+        withValue(patch, field.path, parseField(field, edits[field.name]!) ?? resetValue(field)),
+      {},
     );
+
+const inheritsAgain = (field: Field, edits: Texts): boolean =>
+  !!field.inherited && !edits[field.name]!.trim();
+
+/** queueUnset names the cleared settings for which the queue follows the cluster again. */
+export const queueUnset = (fields: Field[], original: object, edits: Texts): string[] =>
+  changed(fields, original, edits)
+    .filter((field) => inheritsAgain(field, edits))
+    .map((field) => field.name);
+
+/** resetValue resets a setting that the cluster does not have. Unlike unset, it works with older nodes too. */
+function resetValue(field: Field): unknown {
   if (field.unit === "word") return field.prefix + "UNSPECIFIED";
   return field.unit === "list" ? [""] : parseField(field, field.default ?? "0");
 }

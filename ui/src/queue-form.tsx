@@ -1,5 +1,5 @@
 import { change, read, set, type UncoveredJobs } from "./api.js";
-import { type Field, formatField, isNested, queuePatch, type Texts } from "./fields.js";
+import { type Field, formatField, isNested, queuePatch, queueUnset, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, Section } from "./form.js";
 import { queueFields } from "./options.gen.js";
 import { ask, Command } from "./parts.js";
@@ -34,10 +34,15 @@ export async function editQueue(name: string, done: () => void): Promise<void> {
   };
   const submit = async (edits: Texts): Promise<void> => {
     const settings = queuePatch(queueFields, original, edits);
-    if (Object.keys(settings).length) {
+    const unset = queueUnset(queueFields, original, edits);
+    if (Object.keys(settings).length || unset.length) {
       // Only a request without a repeat number gets the uncovered jobs.
       const send = "limited_by" in edits ? set : change;
-      const { uncovered } = await send("QueueService/SetQueue", { name, settings });
+      const { uncovered } = await send("QueueService/SetQueue", {
+        name,
+        settings,
+        ...(unset.length > 0 && { unset }),
+      });
       if (uncovered) showUncovered(uncovered);
     }
     done();

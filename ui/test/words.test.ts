@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { limitCommand, numbersText, observed, rateText, withSample } from "../src/flow.js";
 import { newSecret, sha256 } from "../src/secret.js";
 import { stripAnsi } from "../src/ansi.js";
-import { applyEdits, formatField, parseField, queuePatch } from "../src/fields.js";
+import { applyEdits, formatField, parseField, queuePatch, queueUnset } from "../src/fields.js";
 import { jobFields, queueFields, scheduleFields } from "../src/options.gen.js";
 import { axisOf, type Row } from "../src/timeline-rows.js";
 import { indentJson, parsePayload, payloadTexts } from "../src/payload.js";
@@ -282,6 +282,13 @@ test("clearing a queue setting resets it", () => {
       options: { limitedBy: [""] },
     },
   );
+});
+
+test("clearing a queue's override of a cluster setting unsets it", () => {
+  const settings = { retentionMs: "1000", retentionJobs: "5" },
+    edits = { retention: "", retention_jobs: "7", lease: "" };
+  assert.deepEqual(queuePatch(queueFields, settings, edits), { retentionJobs: "7" });
+  assert.deepEqual(queueUnset(queueFields, settings, edits), ["retention"]);
 });
 
 test("the payload editor keeps every byte", () => {

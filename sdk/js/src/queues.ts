@@ -90,14 +90,25 @@ export class Queues {
     );
   }
 
-  /** Changes the given settings, creating the queue if necessary. Requires the operator role. */
-  async set(name: string, settings: QueueSettings, o: Cancel = {}): Promise<QueueInfo> {
-    checkContext(this.client.warn, o, "write");
+  /**
+   * Changes the given settings, creating the queue if necessary. Requires the operator role. `unset` names
+   * settings to remove, such as `["retentionMs"]`, so that the cluster's value or the default applies again.
+   */
+  async set(
+    name: string,
+    settings: QueueSettings,
+    o: Cancel & { unset?: readonly string[] } = {},
+  ): Promise<QueueInfo> {
+    checkContext(this.client.warn, o, "write", ["unset"]);
     const finite = <T extends object>(values: T, names: string[]): T =>
       withoutNonFinite(this.client.warn, `queue ${name}`, values, names);
     // Not the retention: ignoring an infinite one would delete jobs that were meant to stay.
     const given = finite(settings, ["maxRunning", "maxRunningPerUser"]),
-      request = { name, settings: encodeOptions(queueOptions, given) };
+      request = {
+        name,
+        settings: encodeOptions(queueOptions, given),
+        unset: o.unset?.length ? o.unset : undefined,
+      };
     // The cluster cannot tell an empty list from none.
     if (settings.limitedBy?.length === 0) (request.settings["options"] as Json)["limitedBy"] = [""];
     if (settings.limits)
@@ -106,7 +117,7 @@ export class Queues {
       return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
     } catch (cause) {
       const unknown = cause instanceof FairlaneError && isUnknownField(cause) ? cause.metadata["field"] : "";
-      const setting = ["coldStartMs", "keepStepValues"].find((one) => unknown?.includes(one));
+      const setting = ["coldStartMs", "keepStepValues", "unset"].find((one) => unknown?.includes(one));
       if (!setting) throw cause;
       const text = `the cluster does not support ${setting}; upgrade every node`;
       throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109", cause });

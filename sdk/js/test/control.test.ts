@@ -163,3 +163,10 @@ test("an older node's refusals name their cause", async (t) => {
   await assert.rejects(client.job("1").delete(), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.job("1").attempts(), fails("CLUSTER_TOO_OLD"));
 });
+
+test("a queue's setting can be unset", async (t) => {
+  const { queues } = connect(t);
+  await queues.set("unset", { retentionMs: 60_000, limits: { maxBackoffMs: 3000 }, maxRunning: 1 });
+  const { settings } = await queues.set("unset", {}, { unset: ["retentionMs", "maxBackoffMs"] });
+  assert.deepEqual([settings.retentionMs, settings.limits ?? {}, settings.maxRunning], [undefined, {}, 1]);
+});

@@ -376,9 +376,12 @@ class AsyncClient:
         finally:
             reader.close()
 
-    async def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> QueueInfo:
-        """Change the given settings of a queue, creating it if necessary. Requires the operator role."""
-        return await self._operations.set_queue(name, settings)
+    async def set_queue(self, name: str, *, unset: Sequence[str] = (), **settings: Unpack[QueueSettings]) -> QueueInfo:
+        """Change the given settings of a queue, creating it if necessary. Requires the operator role.
+
+        ``unset`` names settings to remove, such as ``["retention"]``, so that the cluster's value or the default applies again.
+        """
+        return await self._operations.set_queue(name, settings, unset)
 
     async def pause_queue(self, name: str) -> None:
         """Stop dispatching the queue's jobs. Running jobs continue."""

@@ -406,9 +406,12 @@ class Client:
         finally:
             reader.close()
 
-    def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> QueueInfo:
-        """Change the given settings of a queue, creating it if necessary. Requires the operator role."""
-        return run(self._operations.set_queue(name, settings))
+    def set_queue(self, name: str, *, unset: Sequence[str] = (), **settings: Unpack[QueueSettings]) -> QueueInfo:
+        """Change the given settings of a queue, creating it if necessary. Requires the operator role.
+
+        ``unset`` names settings to remove, such as ``["retention"]``, so that the cluster's value or the default applies again.
+        """
+        return run(self._operations.set_queue(name, settings, unset))
 
     def pause_queue(self, name: str) -> None:
         """Stop dispatching the queue's jobs. Running jobs continue."""

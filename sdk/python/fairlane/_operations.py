@@ -51,7 +51,7 @@ _FILTER_VERSIONS = {
     "notRetried": ("not_retried", TIMELINES),
     "parent": ("parent", REPAIRS),
 }
-_NEW_SETTINGS = {"coldStartMs": "cold_start", "keepStepValues": "keep_step_values"}
+_NEW_SETTINGS = {"coldStartMs": "cold_start", "keepStepValues": "keep_step_values", "unset": "unset"}
 _UNDECODED = "cannot decode job %d; returning the value as stored: %s"
 _GapChunk = Chunk  # release 246fb86 pickled a chunk after dropped output under this name
 
@@ -399,9 +399,11 @@ class Operations:
         """Read one queue."""
         return read(QueueInfo, (await self.core.read("QueueService/GetQueue", {"name": name}, self._deadline()))["queue"])
 
-    async def set_queue(self, name: str, settings: QueueSettings) -> QueueInfo:
+    async def set_queue(self, name: str, settings: QueueSettings, unset: Sequence[str] = ()) -> QueueInfo:
         """Change settings of a queue."""
         message: Message = {"name": name, "settings": encode(QUEUE, settings)}
+        if unset:
+            message["unset"] = [unset] if isinstance(unset, str) else list(unset)
         if message["settings"].get("options", {}).get("limitedBy") == []:
             message["settings"]["options"]["limitedBy"] = [""]  # the cluster cannot tell an empty list from none
         try:

@@ -76,6 +76,10 @@ class ClientTest(unittest.TestCase):
             job.wait(timedelta(seconds=1))
         self.assertEqual([record.getMessage() for record in logs.records], [str(job.why())])
 
+    def test_a_queue_setting_can_be_unset(self) -> None:
+        self.client.set_queue("unset", retention_jobs=5, max_backoff=3, max_running=1)
+        self.assertEqual(self.client.set_queue("unset", unset=["retention_jobs", "max_backoff"]).settings, {"max_running": 1})
+
     def test_a_cold_start_is_no_reason_to_warn(self) -> None:
         self.client.set_queue("cold", cold_start=timedelta(hours=1), max_running_per_user=1)
         jobs = [self.client.enqueue(greet, Person("Ana"), queue="cold") for _ in range(2)]

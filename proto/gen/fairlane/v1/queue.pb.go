@@ -891,10 +891,14 @@ func (x *GetQueueResponse) GetIndex() uint64 {
 }
 
 type SetQueueRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Settings      *QueueSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	Repeat        *Repeat                `protobuf:"bytes,3,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings *QueueSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	Repeat   *Repeat                `protobuf:"bytes,3,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	// unset names the settings to remove from the queue, so that the cluster's value or the default
+	// applies again. A name is that of the option or of its field: "retention" or "retention_ms". It
+	// requires format version 10.
+	Unset         []string `protobuf:"bytes,4,rep,name=unset,proto3" json:"unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -946,6 +950,13 @@ func (x *SetQueueRequest) GetSettings() *QueueSettings {
 func (x *SetQueueRequest) GetRepeat() *Repeat {
 	if x != nil {
 		return x.Repeat
+	}
+	return nil
+}
+
+func (x *SetQueueRequest) GetUnset() []string {
+	if x != nil {
+		return x.Unset
 	}
 	return nil
 }
@@ -2157,11 +2168,12 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"R\n" +
 	"\x10GetQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.fairlane.v1.QueueR\x05queue\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x8a\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xa0\x01\n" +
 	"\x0fSetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12+\n" +
-	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\xa9\x01\n" +
+	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\x12\x14\n" +
+	"\x05unset\x18\x04 \x03(\tR\x05unset\"\xa9\x01\n" +
 	"\x10SetQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.fairlane.v1.QueueR\x05queue\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x128\n" +

@@ -7178,7 +7178,10 @@ type SetQueue struct {
 	// settings that are present are changed, the others stay.
 	Settings *QueueSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	// paused, when present, pauses or resumes. Such a command does not make a queue.
-	Paused        *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	Paused *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	// unset names fields of QueueSettings or of its limits, which are cleared before settings is
+	// applied. Since format version 10.
+	Unset         []string `protobuf:"bytes,4,rep,name=unset,proto3" json:"unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7232,6 +7235,13 @@ func (x *SetQueue) GetPaused() bool {
 		return *x.Paused
 	}
 	return false
+}
+
+func (x *SetQueue) GetUnset() []string {
+	if x != nil {
+		return x.Unset
+	}
+	return nil
 }
 
 type DeleteQueue struct {
@@ -12536,11 +12546,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\t_max_jobsB\f\n" +
 	"\n" +
 	"_max_bytesB\t\n" +
-	"\a_weight\"\x82\x01\n" +
+	"\a_weight\"\x98\x01\n" +
 	"\bSetQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x1b\n" +
-	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
+	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x14\n" +
+	"\x05unset\x18\x04 \x03(\tR\x05unsetB\t\n" +
 	"\a_paused\"!\n" +
 	"\vDeleteQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xa2\f\n" +
