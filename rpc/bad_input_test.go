@@ -124,7 +124,7 @@ var goodCalls = map[string]goodCall{
 	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64, "prefix": 128, "search": 128}},
 	"KindService/ListKinds":       {`{"queue":"q"}`, []string{"queue"}, map[string]int{"queue": 64, "after": 128}},
 	"QueueService/GetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
-	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "unset": fsm.MaxTextBytes, "settings.options.limited_by": 128, "settings.options.affinity": notHere, "settings.options.unique": notHere}},
+	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "unset": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere, "settings.options.unique": notHere}},
 	"UserService/ListShares":      {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
 	"QueueService/PauseQueue":     {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ResumeQueue":    {`{"name":"q"}`, []string{"name"}, name64},

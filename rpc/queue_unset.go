@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 var nameSeparators = strings.NewReplacer("_", "", "-", "")
@@ -28,7 +28,7 @@ func queueSetting(name string) (options.Option, bool) {
 func (f *fields) unset(r *v1.SetQueueRequest) {
 	f.atMost("unset", len(r.GetUnset()), len(options.In(options.Queue)), "names", "")
 	for _, name := range r.GetUnset() {
-		if f.text("unset", name, fsm.MaxTextBytes); f.err != nil {
+		if f.text("unset", name, scheduler.MaxNameBytes); f.err != nil {
 			return
 		}
 		o, known := queueSetting(name)

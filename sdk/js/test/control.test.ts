@@ -168,5 +168,5 @@ test("a queue's setting can be unset", async (t) => {
   const { queues } = connect(t);
   await queues.set("unset", { retentionMs: 60_000, limits: { maxBackoffMs: 3000 }, maxRunning: 1 });
   const { settings } = await queues.set("unset", {}, { unset: ["retentionMs", "maxBackoffMs"] });
-  assert.deepEqual([settings.retentionMs, settings.limits ?? {}, settings.maxRunning], [undefined, {}, 1]);
+  assert.deepEqual([settings?.retentionMs, settings?.limits ?? {}, settings?.maxRunning], [undefined, {}, 1]);
 });
