@@ -1,11 +1,15 @@
 package main
 
 import (
+	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/client"
 )
 
 func (s scripts) await(want string, args ...string) {
@@ -94,4 +98,28 @@ func TestRetryWarnsAndAsks(t *testing.T) {
 	s.want(s.answer("y\n", exitOK, "job", "retry", "4"), `^6\n`+repeated+`[^\n]*\nretry anyway\? \[y/N\] $`)
 	s.want(s.fl(exitOK, "job", "retry", "4", "--payload", "0", "-o", "json"), `"warnings": \[\s+"Job 4 was already retried as job 6`)
 	s.want(s.fl(exitOK, "job", "signal", s.enqueue("true", "--delay", "1h"), "go"), `warning: Job 8 is not waiting for the signal "go"`)
+}
+
+func TestGoHandlesHaveAPositionAndFollowRetries(t *testing.T) {
+	s, log := newScripts(t), &lockedBuffer{}
+	c, err := fairlane.Open(fairlane.Config{Endpoints: []string{s.api}, APIKey: s.keys["ana"], Logger: slog.New(slog.NewTextHandler(log, nil))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	s.enqueue("true", "--queue", "other")
+	s.enqueue("true")
+	s.enqueue("true")
+	s.fl(exitOK, "job", "cancel", "2")
+	for range 2 {
+		if _, err := c.Retry(t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+	}
+	current, err := c.Job(2).Current(t.Context())
+	if err != nil || current.ID != 5 || strings.Count(log.String(), "already retried as job 4") != 1 {
+		t.Fatalf("the current job is %v, %v; the log has %s", current, err, log)
+	}
+	s.want(fmt.Sprintln(current.Position(t.Context())), "^2 true <nil>")
+	s.want(fmt.Sprintln(c.Job(2).Position(t.Context())), "^0 false <nil>")
 }
