@@ -22,17 +22,27 @@ const (
 	CheckpointSignal = fairlanev1.CheckpointType_CHECKPOINT_TYPE_SIGNAL
 )
 
-// Checkpoints yields a job's checkpoints by type and name, with their values. Those of a job that has
-// succeeded have ValueDropped instead of a value, unless its queue keeps step values.
+// Checkpoints yields a job's checkpoints by type and name, with their values. For a job that has
+// succeeded, use [Client.KeptCheckpoints].
 //
 // If a request fails, the last element carries the error. If the [Codec] or the [Store] fails for one
 // value, its checkpoint comes with the error, and the iteration can continue.
 func (c *Client) Checkpoints(ctx context.Context, id JobID) iter.Seq2[*Checkpoint, error] {
+	return c.checkpoints(ctx, id, false)
+}
+
+// KeptCheckpoints is [Client.Checkpoints], but also yields those of a job that has succeeded. They have
+// ValueDropped instead of a value, unless its queue keeps step values.
+func (c *Client) KeptCheckpoints(ctx context.Context, id JobID) iter.Seq2[*Checkpoint, error] {
+	return c.checkpoints(ctx, id, true)
+}
+
+func (c *Client) checkpoints(ctx context.Context, id JobID, kept bool) iter.Seq2[*Checkpoint, error] {
 	stored := pages(func(after string) ([]*Checkpoint, string, error) {
 		if err := c.requireRepair(ctx, "listing checkpoints"); err != nil {
 			return nil, "", err
 		}
-		res, err := read(ctx, c, attemptLimit, (*node).ListCheckpoints, &fairlanev1.ListCheckpointsRequest{Id: uint64(id), Values: true, Kept: true, After: after, Limit: maxListed})
+		res, err := read(ctx, c, attemptLimit, (*node).ListCheckpoints, &fairlanev1.ListCheckpointsRequest{Id: uint64(id), Values: true, Kept: kept, After: after, Limit: maxListed})
 		return res.GetCheckpoints(), res.GetNextAfter(), err
 	}, func(next, after string) bool { return next != after })
 	return func(yield func(*Checkpoint, error) bool) {

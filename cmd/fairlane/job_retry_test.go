@@ -122,4 +122,15 @@ func TestGoHandlesHaveAPositionAndFollowRetries(t *testing.T) {
 	}
 	s.want(fmt.Sprintln(current.Position(t.Context())), "^2 true <nil>")
 	s.want(fmt.Sprintln(c.Job(2).Position(t.Context())), "^0 false <nil>")
+
+	s.work("worker")
+	s.wait(s.enqueue("fairlane run step a -- echo 1"), exitOK)
+	for checkpoint, err := range c.Checkpoints(t.Context(), 6) {
+		t.Errorf("a program of 0.4 would get a checkpoint without a value: %v, %v", checkpoint, err)
+	}
+	kept := ""
+	for checkpoint, err := range c.KeptCheckpoints(t.Context(), 6) {
+		kept += fmt.Sprintln(checkpoint.GetName(), checkpoint.GetValueDropped(), err)
+	}
+	s.want(kept, "^a true <nil>\n$")
 }

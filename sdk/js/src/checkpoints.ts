@@ -140,11 +140,12 @@ export async function listCheckpoints(
   client: Client,
   id: string,
   values: boolean,
+  kept: boolean,
   o: Cancel,
 ): Promise<Checkpoint[]> {
   const stored = await readCheckpoints((page) =>
     client
-      .readWith("ResumeService/ListCheckpoints", { id, values, ...page }, { kept: true }, o)
+      .readWith("ResumeService/ListCheckpoints", { id, values, ...page }, kept ? { kept } : {}, o)
       .catch(explainOldNode),
   );
   const all: Checkpoint[] = [];

@@ -277,10 +277,10 @@ export class Job<R = unknown> {
     return await sendSignal(this.client, this.id, name, value, o);
   }
 
-  /** Lists the job's steps, cursors, children and signals, by type and name. A success drops their values by default. */
-  async checkpoints(o: Cancel & { values?: boolean } = {}): Promise<Checkpoint[]> {
-    checkContext(this.client.warn, o, "read", ["values"]);
-    return await listCheckpoints(this.client, this.id, flag(o.values, "values"), o);
+  /** Lists the job's steps, cursors, children and signals, by type and name. After a success, that needs `kept`. */
+  async checkpoints(o: Cancel & { values?: boolean; kept?: boolean } = {}): Promise<Checkpoint[]> {
+    checkContext(this.client.warn, o, "read", ["values", "kept"]);
+    return await listCheckpoints(this.client, this.id, flag(o.values, "values"), flag(o.kept, "kept"), o);
   }
 
   /** Changes the priority or start time of a scheduled or pending job. */

@@ -83,7 +83,7 @@ test("a job is retried from a step, approved, and keeps its record", async (t) =
   await retry.signal("approved", "yes");
   assert.deepEqual(await (await job.current()).wait(), [false, "yes"]);
   const { currentJob, currentState } = await job.get(),
-    kept = new Map((await retry.checkpoints({ values: true })).map((one) => [one.name, one]));
+    kept = new Map((await retry.checkpoints({ values: true, kept: true })).map((one) => [one.name, one]));
   assert.deepEqual([currentJob, currentState], [retry.id, "succeeded"]);
   assert.deepEqual([kept.get("answer")!.cost, kept.get("answer")!.valueDropped], [7, true]);
   assert(!("value" in kept.get("approved")!));
@@ -97,7 +97,7 @@ test("a queue can keep values", async (t) => {
   await job.signal("approved", "yes");
   await job.wait();
   assert.deepEqual(
-    (await job.checkpoints({ values: true })).map(({ value }) => value),
+    (await job.checkpoints({ values: true, kept: true })).map(({ value }) => value),
     [true, undefined, true, "yes"],
   );
 });
@@ -142,7 +142,7 @@ test("an older cluster", async (t) => {
     third = await retried(second),
     { queue } = w;
   assert.equal((await first.current()).id, third.id);
-  assert.deepEqual(await first.checkpoints(), []);
+  assert.deepEqual(await first.checkpoints({ kept: true }), []);
   await assert.rejects(client.queues.set(queue, { keepStepValues: true }), fails("CLUSTER_TOO_OLD"));
   await third.cancel();
   await third.delete();

@@ -167,9 +167,9 @@ class AsyncJob(Generic[R]):
         """
         return await signal(self._client._operations, self.id, name, value)
 
-    async def checkpoints(self, *, values: bool = False) -> list[CheckpointInfo]:
-        """Return the job's steps, cursors, children and signals, by type and name. A success drops their values by default."""
-        return await checkpoints(self._client._operations, self.id, values)
+    async def checkpoints(self, *, values: bool = False, kept: bool = False) -> list[CheckpointInfo]:
+        """Return the job's steps, cursors, children and signals, by type and name. After a success, that needs ``kept``."""
+        return await checkpoints(self._client._operations, self.id, values, kept)
 
     async def attempts(self) -> list[AttemptInfo]:
         """Return the job's attempts, oldest first. The cluster keeps only the latest, so the first number can be above 1."""

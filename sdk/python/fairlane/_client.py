@@ -187,9 +187,9 @@ class Job(Generic[R]):
         """
         return run(signal(self._client._operations, self.id, name, value))
 
-    def checkpoints(self, *, values: bool = False) -> list[CheckpointInfo]:
-        """Return the job's steps, cursors, children and signals, by type and name. A success drops their values by default."""
-        return run(checkpoints(self._client._operations, self.id, values))
+    def checkpoints(self, *, values: bool = False, kept: bool = False) -> list[CheckpointInfo]:
+        """Return the job's steps, cursors, children and signals, by type and name. After a success, that needs ``kept``."""
+        return run(checkpoints(self._client._operations, self.id, values, kept))
 
     def attempts(self) -> list[AttemptInfo]:
         """Return the job's attempts, oldest first. The cluster keeps only the latest, so the first number can be above 1."""

@@ -66,13 +66,13 @@ async def signal(operations: Operations, job: int, name: str, value: Any) -> boo
     return bool(answer.get("stored"))
 
 
-async def checkpoints(operations: Operations, job: int, values: bool) -> list[CheckpointInfo]:
+async def checkpoints(operations: Operations, job: int, values: bool, kept: bool) -> list[CheckpointInfo]:
     """Read all checkpoints of a job."""
     listed: list[Message] = []
     message = {"id": str(job), "values": bool(values), "limit": PAGE, "after": ""}
     while True:
         with explaining_old_nodes():
-            page = await operations.read_with(LIST, message, {"kept": True})
+            page = await operations.read_with(LIST, message, {"kept": True} if kept else {})
         listed += page.get("checkpoints", ())
         if not page.get("nextAfter"):
             break

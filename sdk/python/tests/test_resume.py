@@ -89,7 +89,7 @@ class Cases(Base):
         self.assertEqual((job.wait(PATIENCE), self.log.calls), ([2, None, mock.ANY], ["a", "b"]))
         info = job.get()
         self.assertEqual((info.total_cost, info.attempt_costs, [one.cost for one in job.attempts()]), (30, {1: 10, 2: 20}, [10, 20]))
-        until(lambda: not any(self.saved(job).values()), "the deletion of the values")
+        until(lambda: not job.checkpoints(), "the deletion of the checkpoints")
 
     def test_a_manual_retry_keeps_checkpoints_unless_it_is_fresh(self):
         self.work()

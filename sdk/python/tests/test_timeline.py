@@ -119,7 +119,8 @@ class ClientTest(Base, unittest.TestCase):
         retry.signal("approved", "yes")
         self.assertEqual(job.current().wait(PATIENCE), "False yes")
         self.assertEqual((job.get().current_job, job.get().current_state), (retry.id, "succeeded"))
-        kept = {one.name: one for one in retry.checkpoints(values=True)}
+        kept = {one.name: one for one in retry.checkpoints(values=True, kept=True)}
+        self.assertEqual(retry.checkpoints(values=True), [])
         self.assertEqual((kept["answer"].cost, kept["answer"].value, kept["answer"].value_dropped), (7, None, True))
         self.assertIn("web", kept["approved"].by)
 
@@ -129,7 +130,8 @@ class ClientTest(Base, unittest.TestCase):
         job = self.start(review)
         job.signal("approved", "yes")
         job.wait(PATIENCE)
-        self.assertEqual(self.saved(job), {"first": True, "answer": "good", "check": None, "approved": "yes"})
+        kept = {one.name: one.value for one in job.checkpoints(values=True, kept=True)}
+        self.assertEqual(kept, {"first": True, "answer": "good", "check": None, "approved": "yes"})
 
     def test_retries_log_their_warnings(self):
         warnings, first = self.warnings(), self.fl.enqueue(hang, "")
@@ -168,7 +170,7 @@ class ClientTest(Base, unittest.TestCase):
         for _ in range(2):
             jobs[-1].cancel()
             jobs.append(jobs[-1].retry())
-        self.assertEqual((jobs[0].current().id, jobs[0].checkpoints()), (jobs[2].id, []))
+        self.assertEqual((jobs[0].current().id, jobs[0].checkpoints(kept=True)), (jobs[2].id, []))
         jobs[2].cancel()
         jobs[2].delete()
         self.assertEqual(jobs[0].current().id, jobs[1].id)
