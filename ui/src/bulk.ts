@@ -1,6 +1,6 @@
 import { type Job, type JobFilter, type JobState, read, reasonOf, type RetryManyResponse } from "./api.js";
 import type { Message } from "./fields.js";
-import { type Action, allows, changeJob } from "./job-actions.js";
+import { type Action, allows, changeJob, movesStart } from "./job-actions.js";
 import { stateOf } from "./parts.js";
 import { flagsOf, num, stateFlags, without } from "./words.js";
 
@@ -72,11 +72,12 @@ export function matchingJobs(
   line: string,
   nowMs: number,
 ): Target | undefined {
-  const named = filter.states?.map((state) => stateOf({ state }));
+  const areSuspended = !!(filter.suspended ?? filter.signal),
+    named = filter.states?.map((state) => stateOf({ state })) ?? (areSuspended ? ["scheduled"] : undefined);
   const states = named
     ? action.states.filter((state) => named.includes(state))
     : (action.defaultStates ?? action.states);
-  if (!states.length) return undefined;
+  if (!states.length || (areSuspended && movesStart(action))) return undefined;
   const others = named ? "" : action.states.filter((state) => !states.includes(state)).join();
   const flag = stateFlags.find((one) => filter[one]);
   const flags = flagsOf(flag ? line : `state:${states.join()} ${without(line, "state")}`, filter.notRetried);

@@ -132,12 +132,15 @@ export const canWrite = (user = live.me?.key?.users?.[0] ?? live.me?.name): bool
 /** isOnlyBlocked reports whether a job waits for prerequisites and has no delay that could be ended. */
 const isOnlyBlocked = (job: Job): boolean => !!job.prerequisites?.blocked && num(job.dueMs) <= live.now();
 
+/** movesStart reports whether an action changes the start time, which a suspended job does not have. */
+export const movesStart = (action: Action): boolean => action === runNow || action === changeStart;
+
 /** allows reports whether both the job's state and the caller's key allow an action. */
 export const allows = (action: Action, job: Job): boolean =>
   !may(job) &&
   action.states.includes(stateOf(job)) &&
   !(action === retry && (job.retriedAs ?? job.supersededBy)) &&
-  !(job.suspension && (action === runNow || action === changeStart)) &&
+  !(job.suspension && movesStart(action)) &&
   !(action === runNow && isOnlyBlocked(job));
 
 /** changeJob applies an action to one job, and returns whether that changed it. */

@@ -165,7 +165,7 @@ export function Preformatted({ text, atEnd }: { text: string; atEnd?: boolean })
   const box = useRef<HTMLPreElement>(null);
   useEffect(() => {
     if (atEnd) box.current?.scrollTo(0, box.current.scrollHeight);
-  }, []);
+  }, [text]);
   return (
     <pre class="job-text" tabIndex={0} ref={box}>
       {stripAnsi(text)}

@@ -1,6 +1,6 @@
 import { type Attempt, type Job, type JobCheckpoint, read } from "./api.js";
 import { hasOutput, OutputExcerpt } from "./job-output.js";
-import { At, JobLink, Labeled, Said } from "./parts.js";
+import { At, JobLink, Labeled, Preformatted, Said } from "./parts.js";
 import { indentJson, textOf } from "./payload.js";
 import { RetryFromButton } from "./job-retry.js";
 import { to } from "./route.js";
@@ -126,7 +126,14 @@ function Value({ id, checkpoint, hasError }: { id: string; checkpoint: JobCheckp
   return (
     <>
       <Labeled label="Error" text={message} />
-      <Labeled label={isError ? "Recorded error" : "Value"} text={indentJson(text)} />
+      {text && (message || hasError) ? (
+        <details class="labeled">
+          <summary class="small dim">Recorded error</summary>
+          <Preformatted text={indentJson(text)} />
+        </details>
+      ) : (
+        <Labeled label={isError ? "Error" : "Value"} text={indentJson(text)} />
+      )}
       <Labeled label="Output" text={output && textOf(output)} />
       {absence() && <p role="status">{absence()}</p>}
     </>

@@ -34,7 +34,9 @@ async function listCheckpoints(request: object, signal: AbortSignal) {
 /** readCheckpoints reads no values. */
 export async function readCheckpoints(job: Job, signal: AbortSignal): Promise<JobCheckpoint[]> {
   const all: JobCheckpoint[] = [];
-  for (let after = recordsOf(job) ? "" : undefined; after !== undefined;) {
+  // A job that was retried in place has passed its checkpoints on, and no longer counts them.
+  const hasAny = !job.redacted && (recordsOf(job) || job.currentJob);
+  for (let after = hasAny ? "" : undefined; after !== undefined;) {
     const page = await listCheckpoints({ id: job.id, after, limit: pageSize }, signal);
     all.push(...(page.checkpoints ?? []));
     after = page.nextAfter;

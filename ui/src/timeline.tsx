@@ -103,10 +103,10 @@ export function Timeline({ job, attempts, history }: { job: Job; attempts?: Atte
         )}
         {!!attempts?.omitted &&
           `${some(attempts.omitted, "earlier attempt is", "earlier attempts are")} no longer kept. `}
-        {job.retriedAs && !!(job.checkpoints ?? job.replayRecords) && (
+        {job.currentJob && (steps > 0 || job.failedStep) && (
           <>
-            Steps and signals that its retry, job <JobLink id={job.currentJob ?? job.retriedAs} />, has
-            forgotten are not shown.
+            Steps and signals that its retry, job <JobLink id={job.currentJob} />, has forgotten are not
+            shown.
           </>
         )}
       </p>
@@ -172,7 +172,7 @@ function Item({ job, row, axis, opened }: { job: Job; row: Row; axis: Axis; open
           if (currentTarget.open) opened();
         }}
       >
-        <summary>
+        <summary class="timeline-line">
           <span class="timeline-time dim">
             <At ms={row.waited} />
           </span>

@@ -218,6 +218,30 @@ test("all matches are changed in batches, with progress, and the change can be s
   assert.deepEqual(await getJob(bens.id), bens);
 });
 
+test("retried failures are left out of counts, error groups and bulk actions", async () => {
+  const worker = await startWorker("open"),
+    ids: string[] = [];
+  for (const error of ["fixed", "first open", "second open"]) {
+    ids.push(await enqueue("open"));
+    await failNext(worker, error, true);
+  }
+  await call("JobService/Retry", { id: ids[0] });
+  await asAna("open");
+  await signed.shows("queues/open", /failed 2 /);
+  await search("queue:open", /failed 2 /);
+  await search("state:failed queue:open retried:show", /3 matching jobs .* retried as \d+ pending/);
+  assert.deepEqual((await signed.page.locator(".errs code").allInnerTexts()).sort(), [
+    "first open",
+    "second open",
+  ]);
+  await signed.page.getByRole("link", { name: "Hide retried jobs" }).click();
+  await sees("2 matching jobs");
+  await button("Delete all matching jobs").click();
+  await dialog().getByText("--not-retried").waitFor();
+  await confirm("Delete 2");
+  assert.equal((await getJob(ids[0]!)).error, "fixed");
+});
+
 test("actions that a key does not allow are hidden", async () => {
   const id = await enqueue("rights", delayed),
     actions = /Run|Change|Cancel|Retry|Delete|New job|Edit/;

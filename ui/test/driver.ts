@@ -46,7 +46,7 @@ export const row = (name: string) => rows().filter({ has: signed.page.getByTitle
 
 /** openRow opens a row of the timeline, and waits until it has the text. */
 export async function openRow(name: string, text: string | RegExp): Promise<void> {
-  await row(name).last().locator("summary").click();
+  await row(name).last().locator("summary").first().click();
   await row(name).last().locator(".timeline-details").getByText(text).first().waitFor();
 }
 
