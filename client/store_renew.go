@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -12,6 +13,7 @@ import (
 // their age from now. The retry exists whether or not that works, so a failure is only logged.
 func (c *Client) renewObjects(ctx context.Context, id JobID) {
 	if c.store.store == nil {
+		c.noteStoredArguments(ctx, id)
 		return
 	}
 	values, err := c.sealedValues(ctx, id)
@@ -24,6 +26,17 @@ func (c *Client) renewObjects(ctx context.Context, id JobID) {
 	}
 	if err != nil {
 		c.logger.Warn("the job was retried, but its stored objects were not renewed, so it fails if they are pruned", "job", id, "err", err)
+	}
+}
+
+// noteStoredArguments is for the CLI, which has no store. Other clients without one save the request.
+func (c *Client) noteStoredArguments(ctx context.Context, id JobID) {
+	if !notices.Wanted(ctx) {
+		return
+	}
+	if job, _ := c.getSealed(ctx, id); isReference(job.GetData()) {
+		notices.Send(ctx, fmt.Sprintf("The payload of job %d is in a store, and this retry does not renew it, so the job fails if it is pruned first. "+
+			"A retry through an SDK client with the store renews it.", id))
 	}
 }
 

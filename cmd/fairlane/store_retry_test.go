@@ -59,6 +59,12 @@ func TestManualRetryRenewsStoredObjects(t *testing.T) {
 	ok(err)
 	_, err = retry.Repair(ctx)
 	ok(err)
+	other, err := broken.Enqueue(ctx, c, strings.Repeat("b", 300<<10), fairlane.MaxAttempts(1))
+	ok(err)
+	expect(t, exitJobFailed, "job", "wait", fmt.Sprint(other.ID), "-e", api)
+	if _, errs := expect(t, exitOK, "job", "retry", fmt.Sprint(other.ID), "-e", api); !strings.Contains(errs, "this retry does not renew it") {
+		t.Errorf("the CLI did not warn: %s", errs)
+	}
 	for _, want := range []string{"was retried, but its stored objects were not renewed", "a repair or a bulk retry does not renew"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("no warning %q:\n%s", want, log)

@@ -21,7 +21,7 @@ import (
 // suggestedIn returns the commands in a text, each up to the first word that is prose.
 func suggestedIn(text string) (commands [][]string) {
 	root := newRoot(newApp(nil, io.Discard, io.Discard, nil))
-	isArgument := regexp.MustCompile(`^(--|[A-Z0-9{"]|true$)|[=_]`).MatchString
+	isArgument := regexp.MustCompile(`^--|^[A-Z0-9{"]|^true$|[=_]`).MatchString
 	for _, rest := range strings.Split(text, "fairlane ")[1:] {
 		verb, command := root, []string(nil)
 		for _, word := range strings.Fields(rest) {

@@ -18,3 +18,6 @@ func Send(ctx context.Context, warning string) bool {
 	}
 	return ok
 }
+
+// Wanted reports whether ctx has a receiver.
+func Wanted(ctx context.Context) bool { return ctx.Value(key{}) != nil }
