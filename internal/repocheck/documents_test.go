@@ -33,7 +33,7 @@ func documents(t *testing.T) map[string]string {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && slices.Contains([]string{".git", ".cache", "bin", "node_modules"}, d.Name()):
+		case d.IsDir() && slices.Contains([]string{".git", ".cache", "bin", "build", "node_modules"}, d.Name()):
 			return fs.SkipDir
 		case !d.Type().IsRegular() || slices.Contains([]string{".zip", ".gz"}, filepath.Ext(path)):
 			return nil

@@ -14,6 +14,8 @@ import { count, num, some } from "./words.js";
 
 /** maxStepsOffered is how many of a job's latest steps can be selected. The timeline offers all. */
 const maxStepsOffered = 200;
+/** storeReference is how a reference to a large value begins, in base64. */
+const storeReference = "AGZsc";
 
 /**
  * RetryForm shows the dry run of the selected choice, and retries if the reader confirms it. Closing it
@@ -98,6 +100,11 @@ export function RetryForm(p: {
         </p>
       )}
       {plan?.data && <Plan plan={plan.data} />}
+      {choice.name !== "payload" && p.job?.data?.startsWith(storeReference) && (
+        <p class="sub">
+          The payload is in a store, and this retry does not renew it. The job fails if it is pruned first.
+        </p>
+      )}
       {planned > 0 && <Command text={choice.command(step)} />}
       {!!progress && <p role="status">Retried {some(progress, "job")} so far. Keep this dialog open.</p>}
     </Form>
