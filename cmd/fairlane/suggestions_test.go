@@ -27,14 +27,14 @@ func suggestedIn(text string) (commands [][]string) {
 		for _, word := range strings.Fields(rest) {
 			bare := strings.TrimRight(word, ".,;:)][")
 			next, _, err := verb.Find([]string{bare})
-			if len(command) > 0 && command[len(command)-1] == "-o" || bare == "-o" || isArgument(bare) {
-				command = append(command, strings.Trim(bare, `"`))
-			} else if err == nil && next != verb {
-				verb, command = next, append(command, bare)
-			} else {
+			isVerb := err == nil && next != verb
+			if !isVerb && !isArgument(bare) && bare != "-o" && (len(command) == 0 || command[len(command)-1] != "-o") {
 				break
 			}
-			if bare != word {
+			if isVerb {
+				verb = next
+			}
+			if command = append(command, strings.Trim(bare, `"`)); bare != word {
 				break
 			}
 		}
