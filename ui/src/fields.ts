@@ -252,5 +252,6 @@ export const queueUnset = (fields: Field[], original: object, edits: Texts): str
 /** resetValue resets a setting that the cluster does not have. Unlike unset, it works with older nodes too. */
 function resetValue(field: Field): unknown {
   if (field.unit === "word") return field.prefix + "UNSPECIFIED";
+  if (field.unit === "bool") return false;
   return field.unit === "list" ? [""] : parseField(field, field.default ?? "0");
 }

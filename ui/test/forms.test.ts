@@ -197,6 +197,7 @@ function example(field: Field, i: number): string {
     duration: `${i}m30s`,
     size: `${i}MiB`,
     list: "api",
+    bool: "true",
     word: field.words?.at(-1),
   };
   return byUnit[field.unit] ?? assert.fail(`no example for ${field.name}`);
@@ -216,7 +217,8 @@ test("an operator edits every queue setting, and only changes are saved", async 
   await fill({ "Limited by": markup });
   await confirm("Save", /limited_by/);
   for (const [i, field] of queueFields.entries())
-    await input(labelOf(field.name))[field.words ? "selectOption" : "fill"](example(field, i));
+    if (field.unit === "bool") await input(labelOf(field.name)).check();
+    else await input(labelOf(field.name))[field.words ? "selectOption" : "fill"](example(field, i));
   await confirm("Save");
   await sees("Not covered: 1 job waiting");
   await sees(`fairlane job update --all-matching --queue ${name} --add-limit`);
@@ -229,18 +231,23 @@ test("an operator edits every queue setting, and only changes are saved", async 
   await sees("heartbeat 5s");
 
   await button("Edit settings…").click();
-  await fill({ "Max running": "", Retention: "" });
-  await confirm("Save", /Retention: .* Enter a value/);
-  await fill({ Retention: "7d" });
+  await fill({ "Max running": "", Retention: "7d" });
+  await input("Keep step values").uncheck();
   await call("QueueService/SetQueue", { name, settings: { maxJobs: 9 } });
   await confirm("Save");
-  assert.deepEqual(await stored(), { ...saved, maxRunning: "0", retentionMs: "604800000", maxJobs: "9" });
+  assert.deepEqual(await stored(), {
+    ...saved,
+    maxRunning: "0",
+    retentionMs: "604800000",
+    maxJobs: "9",
+    keepStepValues: false,
+  });
 
   await button("Edit settings…").click();
-  await fill({ "Limited by": "" });
+  await fill({ "Limited by": "", Retention: "" });
   await input("Mode").selectOption("");
   await confirm("Save");
-  assert.doesNotMatch(JSON.stringify(await stored()), /limitedBy|SHARE/);
+  assert.doesNotMatch(JSON.stringify(await stored()), /limitedBy|SHARE|retentionMs/);
 });
 
 test("a job shows its effective options, and what a ceiling lowered", async () => {
