@@ -12,7 +12,7 @@ import (
 // all later commands.
 func newDelegatingWorkshop(t *testing.T) *workshop {
 	t.Parallel()
-	w := &workshop{T: t, m: fsm.New(), nowMs: 1_700_000_000_000, work: -1, fences: map[string]uint64{}}
+	w := &workshop{T: t, m: fsm.New(), rules: fsm.Rules, nowMs: 1_700_000_000_000, work: -1, fences: map[string]uint64{}}
 	w.settings(&logv1.Settings{WorkerBackoffMs: new(int64(0)), Limits: &logv1.Limits{MaxAttempts: new(int32(1))}})
 	for _, key := range []*logv1.ApiKey{
 		{Name: "app", Roles: []logv1.Role{logv1.Role_ROLE_CLIENT}, Users: []string{"ana"}, Queues: []string{"default"}, Kinds: []string{"book", "page", "mail"}},

@@ -17,6 +17,7 @@ import (
 type workshop struct {
 	*testing.T
 	m      *fsm.Machine
+	rules  uint32
 	index  uint64
 	nowMs  int64
 	by     string
@@ -24,9 +25,11 @@ type workshop struct {
 	fences map[string]uint64
 }
 
-func newWorkshop(t *testing.T) *workshop {
+func newWorkshop(t *testing.T) *workshop { return newWorkshopAt(t, fsm.Rules) }
+
+func newWorkshopAt(t *testing.T, rules uint32) *workshop {
 	t.Parallel()
-	w := &workshop{T: t, m: fsm.New(), nowMs: 1_700_000_000_000, work: -1, fences: map[string]uint64{}}
+	w := &workshop{T: t, m: fsm.New(), rules: rules, nowMs: 1_700_000_000_000, work: -1, fences: map[string]uint64{}}
 	w.settings(&logv1.Settings{WorkerBackoffMs: proto.Int64(0), Limits: &logv1.Limits{MaxAttempts: proto.Int32(1)}})
 	w.do(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "w", Nonce: 1, Lanes: []*logv1.Lane{{Chain: []string{"*"}, Slots: 100}}}}})
 	return w
@@ -40,7 +43,7 @@ func (w *workshop) do(commands ...*logv1.Command) *logv1.Result {
 	if w.index++; w.work >= 0 {
 		w.m.LimitFollowUps(w.work)
 	}
-	out := w.m.Apply(w.index, &logv1.Batch{Rules: fsm.Rules, NowMs: w.nowMs, MonotonicMs: 1, Leadership: 1, Commands: commands})
+	out := w.m.Apply(w.index, &logv1.Batch{Rules: w.rules, NowMs: w.nowMs, MonotonicMs: 1, Leadership: 1, Commands: commands})
 	var err error
 	if err = w.m.CheckInvariants(); err == nil {
 		w.m, err = restored(w.m)
@@ -591,4 +594,22 @@ func TestNewestDebouncedChangeWins(t *testing.T) {
 	w.add("index unique=doc debounce=1h payload=5")
 	w.repair(4) // a prerequisite is not superseded
 	w.runs("index", "mail")
+}
+
+func TestRepairBringsBackWhatAFailureCancelledInFormat8(t *testing.T) {
+	for _, upgrades := range [][]uint32{{10}, {9, 10}} {
+		t.Run(fmt.Sprint(upgrades), func(t *testing.T) {
+			w := newWorkshopAt(t, 8)
+			w.add("zip open", "draw batch=1", "publish after=1", "unwanted after=1")
+			w.do(sealCommand(1), cancelCommand(4))
+			w.fails("draw")
+			for _, w.rules = range upgrades {
+				w.catchUp()
+				w.do()
+			}
+			w.is(w.repair(3).Retried, "3")
+			w.runs("draw", "zip", "publish")
+			w.starts()
+		})
+	}
 }
