@@ -251,3 +251,19 @@ func TestStepsInAnOutage(t *testing.T) {
 		})
 	}
 }
+
+// The stop also interrupts the report of a slow step. That is no word from the cluster that the claim is lost.
+func TestAnInterruptedRequestKeepsTheClaimStopped(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		id := w.firstAttempt(func(ctx context.Context, job *RawJob) error {
+			r := job.resumption()
+			<-ctx.Done()
+			wantErr(t, r.send(r.attempt, &fairlanev1.SaveCheckpointsRequest{}, nil), ErrClaimLost)
+			wantErr(t, r.claim.cutError(), ErrClaimLost) // which keeps a partial step from being saved
+			return nil
+		})
+		w.outage()
+		advance(afterOutage)
+		w.wantReleases(id, 1)
+	})
+}

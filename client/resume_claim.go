@@ -71,7 +71,7 @@ func sendForClaim[Req, Res any](ctx context.Context, c *claim, method service[Re
 	switch e, _ := errors.AsType[*Error](err); {
 	case e != nil && e.status == connect.CodeUnimplemented:
 		return nil, repairTooOld("a resumable job")
-	case errors.Is(err, ErrClaimLost):
+	case e != nil && e.Reason == ErrClaimLost: // not the cause of ctx, which an outage sets while the claim lives on
 		l.lost(c, l.lossOf(c))
 	case errors.Is(err, jobCancelled):
 		c.cancel(ErrCancelled)
