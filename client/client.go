@@ -36,6 +36,7 @@ type Client struct {
 	shared   *Producer // of Enqueue; nil: each job has a call of its own
 	outages  outages
 	waits    sharedWaits
+	warned   warnings
 
 	enqueueLayers []layer[[]*OutgoingJob]
 	handlerLayers []layer[JobMeta]

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -282,7 +283,7 @@ func (c *Client) enqueueOne(ctx context.Context, j NewJob) (*Handle, error) {
 			return nil, err
 		}
 		return outcomes[0].Handle, outcomes[0].Err
-	case c.shared == nil || payloadBytes(job.message) > mostSharedBytes:
+	case c.shared == nil || payloadBytes(job.message) > mostSharedBytes || notices.Wanted(ctx): // a shared request has another context
 		return c.enqueueAlone(ctx, job.message, false)
 	}
 	return c.enqueueShared(ctx, job.message)
@@ -297,5 +298,6 @@ func (c *Client) enqueueAlone(ctx context.Context, job *newJobMessage, unknown b
 	if err != nil {
 		return nil, err
 	}
+	c.warnOfEnqueue(ctx, res.GetId(), res.GetWarning())
 	return &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), client: c}, nil
 }

@@ -174,6 +174,7 @@ func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func()
 		if out[i].Err = fromBody(r.GetError()); out[i].Err == nil {
 			handles[i] = Handle{ID: JobID(r.GetId()), Deduplicated: r.GetDeduplicated(), client: c}
 			out[i].Handle = &handles[i]
+			c.warnOfEnqueue(ctx, r.GetId(), r.GetWarning())
 		}
 	}
 	out = foldCallbacks(list, out)

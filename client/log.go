@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
+
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 )
 
 // defaultLogger is the logger of a client without Config.Logger.
@@ -71,22 +74,42 @@ func (w *Worker) checkProgress(job *JobMeta, fraction float64) {
 	}
 }
 
-// maxWarnings bounds the warnings that a worker remembers, because producers choose the kinds.
+// maxWarnings bounds the warnings that a client or worker remembers, because producers choose the kinds.
 const maxWarnings = 1000
 
 // warning is a message about the jobs of one kind.
 type warning struct{ kind, message string }
 
+// warnings remembers what has been logged. It is safe for concurrent use.
+type warnings struct {
+	mu   sync.Mutex
+	seen map[warning]bool
+}
+
+// isNew records a warning, and reports whether it should be logged.
+func (w *warnings) isNew(key warning) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.seen[key] || len(w.seen) >= maxWarnings {
+		return false
+	}
+	if w.seen == nil {
+		w.seen = map[warning]bool{}
+	}
+	w.seen[key] = true
+	return true
+}
+
 // warnOnce logs a message for the first job of each kind.
 func (w *Worker) warnOnce(job *JobMeta, message string, args ...any) {
-	key := warning{job.Kind, message}
-	w.warnedMu.Lock()
-	first := !w.warned[key] && len(w.warned) < maxWarnings
-	if first {
-		w.warned[key] = true
-	}
-	w.warnedMu.Unlock()
-	if first {
+	if w.warned.isNew(warning{job.Kind, message}) {
 		w.unnamed.With("job", job.ID, "kind", job.Kind).Warn(message, args...)
+	}
+}
+
+// warnOfEnqueue logs the cluster's warning about an enqueue, if any, for the first job that gets it.
+func (c *Client) warnOfEnqueue(ctx context.Context, job uint64, message string) {
+	if message != "" && c.warned.isNew(warning{message: message}) && !notices.Send(ctx, message) {
+		c.logger.Warn(message, "job", JobID(job))
 	}
 }

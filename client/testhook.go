@@ -38,7 +38,7 @@ func callRecorded(ctx context.Context, attempt testhook.Attempt, job *RawJob) (_
 	if job.Payload, job.JSON = m.GetData(), m.GetJson() != ""; job.JSON {
 		job.Payload = []byte(m.GetJson())
 	}
-	w := &Worker{unnamed: defaultLogger, handlers: map[string]RawHandler{}, warned: map[warning]bool{}}
+	w := &Worker{unnamed: defaultLogger, handlers: map[string]RawHandler{}}
 	attempt.Register.(func(*Worker))(w)
 	result, err := w.handler(job.Kind)(ctx, job)
 	probeError(err)

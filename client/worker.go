@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -48,8 +47,7 @@ type Worker struct {
 
 	reachability reachability
 
-	warnedMu sync.Mutex
-	warned   map[warning]bool
+	warned warnings
 }
 
 type workerConfig struct {
@@ -159,7 +157,7 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 	}
 	unnamed := cfg.logger
 	cfg.logger = unnamed.With("worker", cfg.name)
-	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}, warned: map[warning]bool{}}
+	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
 	w.reachability.worker = w
 	return w
 }

@@ -230,7 +230,7 @@ func (l *leadership) settle(b *batch, outcome fsm.Outcome) (answers, queued int)
 		var missed []wish
 		var granted map[wish]bool
 		for i, p := range b.pending {
-			result := outcome.Results[i]
+			result := outcome.ResultForCaller(i)
 			if len(l.deferred) > 0 && p.wish.Count == 0 && !p.hasFinder() {
 				p.wish = l.takeDeferred(result)
 			}

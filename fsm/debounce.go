@@ -33,8 +33,8 @@ func (m *machine) admitOptions(n *logv1.NewJob, h *keyHolder, d *demand) *logv1.
 }
 
 // debounce gives an unclaimed job the payload and the admitted options of its duplicate, and postpones
-// it if it is scheduled.
-func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
+// it if it is scheduled. It returns the job's droppedOptions.
+func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) (dropped []string) {
 	old, _ := m.jobs.FindActive(id)
 	rec := old.Edit()
 	j := rec.Job
@@ -46,6 +46,7 @@ func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
 		}
 	}
 	moves := m.rules >= RepairRules && m.takeOptions(old.Job, j, n, d)
+	dropped = droppedOptions(old.Job, j, n)
 	m.countGrowth(j, enqueuedBytes(rec)-enqueuedBytes(old))
 	if j.State == scheduled {
 		most := cmp.Or(maxDebounce(j.Limits), maxDebounce(n.GetLimits()))
@@ -58,6 +59,7 @@ func (m *machine) debounce(id uint64, n *logv1.NewJob, d *demand) {
 		m.put(old, rec)
 	}
 	m.jobEvent(JobUpdated, j)
+	return dropped
 }
 
 // takeOptions gives the edit j of a waiting job the options of a duplicate, and restarts its deadline.

@@ -74,7 +74,7 @@ func (m *machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	if out.Job, out.Deduplicated = a.holder, a.holder != 0; !out.Deduplicated {
 		out.Job = m.create(n, &a)
 	} else if a.replaces {
-		m.debounce(a.holder, n, &a.demand)
+		m.batch.out.noteDropped(out, m.debounce(a.holder, n, &a.demand))
 	}
 	if n.GetIdempotencyKey() != "" {
 		m.addKey(n, a.hash, out.Job)

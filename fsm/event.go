@@ -134,6 +134,8 @@ type Outcome struct {
 	Rescan bool
 	// More: due timers are left; apply another batch at once.
 	More bool
+
+	dropped map[*logv1.EnqueueOutcome][]string // see ResultForCaller
 }
 
 // current is what Apply gathers while a batch runs.

@@ -65,7 +65,8 @@ func enqueueResponse(r *v1.EnqueueRequest, result *logv1.Result) (*v1.EnqueueRes
 	if outcome.GetRefusal() != nil {
 		return nil, rpcerr.Refused(outcome.GetRefusal(), aboutEnqueue(r)...)
 	}
-	return &v1.EnqueueResponse{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated(), Position: convert.PositionOf(result)}, nil
+	return &v1.EnqueueResponse{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated(), Position: convert.PositionOf(result),
+		Warning: explain.DroppedOptions(r.GetJob().GetKind(), outcome.GetDropped())}, nil
 }
 
 func checkEnqueueMany(r *v1.EnqueueManyRequest) error {
@@ -108,7 +109,8 @@ func enqueueManyResponse(r *v1.EnqueueManyRequest, result *logv1.Result) (*v1.En
 		return o.GetRefusal() != nil && o.GetRefusal().GetReason() != logv1.Reason_REASON_NOT_ALL
 	})
 	for i, outcome := range outcomes {
-		out.Results[i] = &v1.EnqueueOutcome{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated()}
+		out.Results[i] = &v1.EnqueueOutcome{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated(),
+			Warning: explain.DroppedOptions(r.GetJobs()[i].GetKind(), outcome.GetDropped())}
 		if outcome.GetRefusal() == nil {
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/load"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -118,7 +119,9 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 		}
 	}
 	var job *fairlane.Handle
+	var warning string
 	err = a.change(cmd, func(ctx context.Context, c *fairlane.Client) (err error) {
+		ctx = notices.With(ctx, func(text string) { warning = text })
 		job, err = c.Enqueue(ctx, args[0], payload, func(j *fairlanev1.NewJob) { proto.Merge(j, given) }, load.OnFinish(callback))
 		return err
 	})
@@ -131,10 +134,14 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 	if job.Deduplicated {
 		a.note("job %d %s", job.ID, duplicateText(given))
 	}
+	if warning != "" {
+		a.note("warning: %s", warning)
+	}
 	if f.wait {
 		return a.waitForJob(cmd, uint64(job.ID), 0)
 	}
-	return a.print(&fairlanev1.EnqueueResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
+	res := &fairlanev1.EnqueueResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated, Warning: warning}
+	return a.print(res, func(w io.Writer) { row(w, uint64(job.ID)) })
 }
 
 // isPayload reports whether a kind is a JSON object or array, a file or stdin. PowerShell removes

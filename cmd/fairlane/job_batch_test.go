@@ -50,6 +50,19 @@ func TestUniqueJobs(t *testing.T) {
 	}
 }
 
+func TestDebouncedDuplicateWarnsOfDroppedOptions(t *testing.T) {
+	t.Parallel()
+	k, web := startBatchWorld(t)
+	const warning = "removed these options from the waiting job: priority."
+	rows := file(t, "rows.csv", "doc\na\nb\n")
+	for _, duplicate := range []string{"--unique a", "--unique a -o json", "--unique-field doc --from " + rows, "--unique-field doc -o json --from " + rows} {
+		web(exitOK, "enqueue index --debounce 1h --priority 5 --unique-field doc --from "+rows)
+		if out, errs := k.as("web", exitOK, words("enqueue index --debounce 1h "+duplicate)...); strings.Count(out+errs, warning) != 1 || strings.Contains(errs, "level=") {
+			t.Errorf("%s: want one warning, got %s%s", duplicate, out, errs)
+		}
+	}
+}
+
 func TestBatchCommands(t *testing.T) {
 	t.Parallel()
 	k, web := startBatchWorld(t)

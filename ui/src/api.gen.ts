@@ -486,12 +486,14 @@ export interface EnqueueOutcome {
   id?: string;
   deduplicated?: boolean;
   error?: ErrorBody;
+  warning?: string;
 }
 
 export interface EnqueueResponse {
   id: string;
   deduplicated?: boolean;
   position?: Position;
+  warning?: string;
 }
 
 export interface ErrorBody {

@@ -73,7 +73,7 @@ export const newJob = new Message({
 });
 
 const repeat = new Message({ session: [1, "uint64"], number: [2, "uint64"], lowest: [3, "uint64"] });
-const added: Fields = { id: [1, "uint64"], deduplicated: [2, "bool"] };
+const added: Fields = { id: [1, "uint64"], deduplicated: [2, "bool"], warning: [4, "string"] };
 
 const methodsFor = (job: Message): Record<string, { request: Message; response: Message }> => ({
   "JobService/Enqueue": {

@@ -218,7 +218,9 @@ export class Client implements AsyncDisposable {
       if (error) throw error;
       const limit = this.limit(o);
       try {
-        return [await this.coalescer.add(message, limit.signal)];
+        const one = await this.coalescer.add(message, limit.signal);
+        this.warnOfEnqueue(one);
+        return [one];
       } finally {
         limit.end();
       }
@@ -356,6 +358,11 @@ export class Client implements AsyncDisposable {
   /** @internal logWarnings logs the warnings of a response. */
   logWarnings(warnings: readonly string[] = []): void {
     for (const warning of warnings) this.log("warn", `fairlane: ${warning}`);
+  }
+
+  /** @internal warnOfEnqueue logs the cluster's warning about an enqueue, for the first job that gets it. */
+  warnOfEnqueue({ id, warning }: Added): void {
+    if (warning) this.warn(warning, warning, { job: id });
   }
 
   /** @internal seal applies the codec and the store. */

@@ -11,6 +11,7 @@ export interface Added {
   id?: string;
   deduplicated?: boolean;
   error?: ErrorBody;
+  warning?: string;
   /** callback is the response for the job's onFinish. */
   callback?: Added;
 }

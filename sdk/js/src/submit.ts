@@ -105,6 +105,7 @@ async function send(client: Client, given: Json[], mode: Mode, o: Cancel): Promi
     .catch((error: unknown) => {
       throw jobs.length > given.length ? inCallersTerms(error, positions, mode) : error;
     });
+  for (const one of results) client.warnOfEnqueue(one);
   return positions.map((position, i) => {
     const job = results[position]!;
     if (!callbackOf(given[i]!)) return job;

@@ -183,6 +183,26 @@ test("a callback that cannot work is rejected before anything is sent", async ()
   await assert.rejects(client.enqueue(task("a"), 1, { onFinish: { task: typed, args: "a" } }));
 });
 
+test("a duplicate that drops options is logged once, on every path", async (t) => {
+  const dropped: unknown[] = [],
+    warn = (message: string): void => void dropped.push(/waiting job: (\w+)/.exec(message)?.[1]);
+  const { client, step } = setting(t, { logger: { ...quiet, warn } }),
+    debounced = { unique: "k", debounceMs: 3_600_000 };
+  const plain = { task: step, args: "b", options: debounced };
+  const paths: [EnqueueOptions, () => Promise<unknown>][] = [
+    [{ priority: 5 }, () => client.enqueue(step, "b", debounced)],
+    [{ cost: 7 }, () => client.enqueue(step, "b".repeat(20_000), debounced)], // sent as protobuf
+    [{ affinity: "gpu" }, () => Promise.all([1, 2, 3].map(() => client.enqueue(step, "b", debounced)))],
+    [{ maxAttempts: 2 }, () => client.enqueueMany([plain])],
+    [{ labels: { a: "b" } }, () => client.chain([plain])],
+  ];
+  for (const [options, duplicate] of [...paths, ...paths]) {
+    await client.enqueue(step, "a", { ...debounced, ...options });
+    await duplicate();
+  }
+  assert.deepEqual(dropped, ["priority", "cost", "affinity", "max_attempts", "labels"]);
+});
+
 test("a retry takes the job's place, and a repair runs the rest once", async (t) => {
   const { client, broken, ran, serve, steps } = setting(t);
   broken.add("b");

@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar, cast
 
 from ._errors import FairlaneError, body_error
 from ._network._core import Message
+from ._once import warn_once
 
 T = TypeVar("T")
 
@@ -34,7 +35,9 @@ Outcome = Added | FairlaneError
 
 
 def added(answer: Message) -> Added:
-    """Read the response for one job."""
+    """Read the response for one job, and log its warning unless an earlier job had the same one."""
+    if warning := answer.get("warning"):
+        warn_once(warning, f"job {answer['id']}: {warning}")
     return tuple.__new__(Added, (int(answer["id"]), bool(answer.get("deduplicated"))))  # faster than Added(...)
 
 

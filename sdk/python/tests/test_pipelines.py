@@ -405,6 +405,17 @@ class ClusterTest(Cases, unittest.TestCase):
         client = self.stack.enter_context(self.connect(key="worker"))
         return self.stack.enter_context(Worker(client, f"{self.key}:2", TASKS, **options))
 
+    def test_a_duplicate_that_drops_options_is_logged_once(self):
+        debounced = {"unique": "k", "debounce": HOUR}
+        with mock.patch("fairlane._network._core.logger.disabled", False), self.assertLogs("fairlane") as logs:
+            for _ in range(2):
+                job = self.fl.enqueue(step, "a", cost=7, **debounced)
+                self.fl.enqueue(step, "b", **debounced)
+                self.fl.enqueue_many([NewJob.of(step, "c", affinity="gpu", **debounced), NewJob.of(step, "d", **debounced)])
+        self.assertEqual(len(logs.output), 2, logs.output)
+        self.assertRegex(logs.output[0], f"job {job.id}: .* waiting job: cost[.]")
+        self.assertIn("waiting job: affinity.", logs.output[1])
+
     def test_a_repair_completes_a_chain_and_calls_back_again(self):
         broken.add("b")
         self.work()

@@ -28,6 +28,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/rows"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/notices"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -168,14 +169,19 @@ func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template, callback *fairlan
 		return clierr.Usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
 	}
 	for _, text := range warnings {
-		if a.Note("warning: %s", text); a.JSON {
-			_ = terminal.PrintJSONLine(a.Err, map[string]any{"warning": text})
-		}
+		a.warn(text)
 	}
 	if f.dryRun {
 		return a.printRows(cmd.Context(), l)
 	}
-	return a.load(cmd.Context(), f, l)
+	return a.load(notices.With(cmd.Context(), a.warn), f, l)
+}
+
+func (a *Host) warn(text string) {
+	a.EraseBar()
+	if a.Note("warning: %s", text); a.JSON {
+		_ = terminal.PrintJSONLine(a.Err, map[string]any{"warning": text})
+	}
 }
 
 // read validates the input and copies it to s.

@@ -2366,8 +2366,12 @@ type EnqueueResponse struct {
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// deduplicated is true if an existing job is returned, because it has the same idempotency key or
 	// holds the unique key.
-	Deduplicated  bool      `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
-	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	Deduplicated bool      `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
+	Position     *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	// warning is set if a debounced duplicate removed options from the job by leaving them out. It
+	// names the kind and the options but not the job, so a client can log each text once. The
+	// response to a resent request has no warning.
+	Warning       string `protobuf:"bytes,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2421,6 +2425,13 @@ func (x *EnqueueResponse) GetPosition() *Position {
 		return x.Position
 	}
 	return nil
+}
+
+func (x *EnqueueResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type EnqueueManyRequest struct {
@@ -2539,9 +2550,11 @@ func (x *EnqueueManyResponse) GetPosition() *Position {
 type EnqueueOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is 0 if the job was rejected, and error then gives the reason.
-	Id            uint64     `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Deduplicated  bool       `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
-	Error         *ErrorBody `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Id           uint64     `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Deduplicated bool       `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
+	Error        *ErrorBody `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// warning is as in EnqueueResponse.
+	Warning       string `protobuf:"bytes,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2595,6 +2608,13 @@ func (x *EnqueueOutcome) GetError() *ErrorBody {
 		return x.Error
 	}
 	return nil
+}
+
+func (x *EnqueueOutcome) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // ErrorBody is an error for one part of a response. A request that fails entirely carries the same
@@ -6045,22 +6065,24 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\"d\n" +
 	"\x0eEnqueueRequest\x12%\n" +
 	"\x03job\x18\x01 \x01(\v2\x13.fairlane.v1.NewJobR\x03job\x12+\n" +
-	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"x\n" +
+	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\x92\x01\n" +
 	"\x0fEnqueueResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x90\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x18\n" +
+	"\awarning\x18\x04 \x01(\tR\awarning\"\x90\x01\n" +
 	"\x12EnqueueManyRequest\x12'\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x13.fairlane.v1.NewJobR\x04jobs\x12$\n" +
 	"\x0eall_or_nothing\x18\x02 \x01(\bR\fallOrNothing\x12+\n" +
 	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\x7f\n" +
 	"\x13EnqueueManyResponse\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.fairlane.v1.EnqueueOutcomeR\aresults\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"r\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x8c\x01\n" +
 	"\x0eEnqueueOutcome\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12,\n" +
-	"\x05error\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\x05error\"\xd0\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\x05error\x12\x18\n" +
+	"\awarning\x18\x04 \x01(\tR\awarning\"\xd0\x01\n" +
 	"\tErrorBody\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +

@@ -10040,10 +10040,13 @@ func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
 }
 
 type EnqueueOutcome struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
-	Deduplicated  bool                   `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
-	Refusal       *Refusal               `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Job          uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	Deduplicated bool                   `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
+	Refusal      *Refusal               `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// dropped names the fields of NewJob and Limits that a debounced duplicate removed from the job. It is
+	// never stored: only the leader's copy for the caller has it.
+	Dropped       []string `protobuf:"bytes,4,rep,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10095,6 +10098,13 @@ func (x *EnqueueOutcome) GetDeduplicated() bool {
 func (x *EnqueueOutcome) GetRefusal() *Refusal {
 	if x != nil {
 		return x.Refusal
+	}
+	return nil
+}
+
+func (x *EnqueueOutcome) GetDropped() []string {
+	if x != nil {
+		return x.Dropped
 	}
 	return nil
 }
@@ -12805,11 +12815,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12\x1c\n" +
 	"\tresources\x18\b \x01(\tR\tresources\"L\n" +
 	"\rEnqueueResult\x12;\n" +
-	"\boutcomes\x18\x01 \x03(\v2\x1f.fairlane.log.v1.EnqueueOutcomeR\boutcomes\"z\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1f.fairlane.log.v1.EnqueueOutcomeR\boutcomes\"\x94\x01\n" +
 	"\x0eEnqueueOutcome\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x122\n" +
-	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xbc\x02\n" +
+	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x18\n" +
+	"\adropped\x18\x04 \x03(\tR\adropped\"\xbc\x02\n" +
 	"\vClaimResult\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12,\n" +
 	"\x05empty\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.EmptyR\x05empty\x12\x14\n" +
