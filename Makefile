@@ -48,9 +48,9 @@ build: ## the binary, bin/fairlane
 	@echo 'Compiling bin/fairlane. The first build lists over 400 packages and takes a few minutes on two cores.'
 	$(GO) build -v $(QUICK) -o $(BIN)/fairlane ./cmd/fairlane
 
-release: build ## what users install, into bin/release: binaries, Debian packages, the SDKs, the chart, notices and checksums
+release: build ## what users install, into bin/release: binaries, their packages, the SDKs and the chart; PLATFORMS=linux-amd64 builds only that one
 	rm -rf $(BIN)/release
-	GO=$(GO) deploy/release.sh $(BIN)/release
+	GO=$(GO) PLATFORMS='$(PLATFORMS)' deploy/release.sh $(BIN)/release
 
 # Many tests wait more than they compute, so more packages run concurrently than there are cores.
 # Building first keeps the tests that need a server from compiling the same packages concurrently.

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints the license notices of all third-party code in the binaries for the given platforms:
-#   deploy/notices.sh linux-amd64 darwin-arm64
+#   deploy/notices.sh linux-amd64 darwin-arm64 windows-amd64
 # It fails if a Go module has no license file.
 set -eu
 cd "$(dirname "$0")/.."
@@ -20,7 +20,7 @@ for platform; do
 done >"$work/modules"
 
 cat <<'END'
-The fairlane binary contains the third-party software below. The Python and TypeScript packages
+The fairlane binary contains the third-party software below. The Python and TypeScript SDKs
 contain none. The embedded IANA time zone database is in the public domain.
 
 The Go modules are unmodified. To get the source code of one, including those under the Mozilla

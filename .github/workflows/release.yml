@@ -31,6 +31,8 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           ls "fairlane-$version.tgz" "fairlane-client-$version.tgz" "fairlane-$version-py3-none-any.whl" fairlane_amd64.deb
+          ls "fairlane-server-$version.tgz" fairlane-server-{linux-x64,linux-arm64,darwin-x64,darwin-arm64,win32-x64}-"$version.tgz"
+          ls "fairlane_server-$version"-py3-none-{manylinux*_x86_64,manylinux*_aarch64,macosx*_x86_64,macosx*_arm64,win_amd64}.whl
       - name: Run jobs through a failover
         run: bin/release/fairlane-linux-amd64 demo
       - uses: actions/upload-artifact@v4
@@ -57,7 +59,7 @@ jobs:
           docker buildx build --platform linux/amd64,linux/arm64 --push --tag "$IMAGE:$version" .
           helm push "fairlane-$version.tgz" "oci://$REGISTRY/$GITHUB_REPOSITORY_OWNER/charts"
 
-  pypi:
+  pypi-server:
     needs: build
     runs-on: ubuntu-24.04
     environment: release
@@ -65,8 +67,21 @@ jobs:
     steps:
       - uses: actions/download-artifact@v5
         with: {name: release}
-      - run: mkdir dist && mv ./*.whl dist
+      - run: mkdir dist && mv ./fairlane_server-*.whl dist
       - uses: pypa/gh-action-pypi-publish@release/v1
+        with: {skip-existing: true}
+
+  pypi:
+    needs: pypi-server # the SDK's extra "server" requires those wheels
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions: {id-token: write}
+    steps:
+      - uses: actions/download-artifact@v5
+        with: {name: release}
+      - run: mkdir dist && mv ./fairlane-*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with: {skip-existing: true}
 
   npm:
     needs: build
@@ -78,7 +93,15 @@ jobs:
         with: {name: release}
       - uses: actions/setup-node@v6
         with: {node-version: 24} # trusted publishing needs npm 11.5.1 or later
-      - run: npm publish --access public ./fairlane-client-*.tgz
+      - name: Publish the binaries first, because npm silently omits an optional dependency that is missing
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          for file in fairlane-server-*-*-"$version.tgz" "fairlane-server-$version.tgz" "fairlane-client-$version.tgz"; do
+            name=${file#fairlane-}
+            name=@fairlane/${name%"-$version.tgz"}
+            # A rerun skips what is already published.
+            [ "$(npm view "$name@$version" version 2>/dev/null)" = "$version" ] || npm publish --access public "./$file"
+          done
 
   github:
     needs: [image, pypi, npm]

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 )
@@ -20,7 +21,11 @@ func binary() (string, error) {
 	if given := os.Getenv("FAIRLANE_BINARY"); given != "" {
 		return given, nil
 	}
-	if found, err := exec.LookPath("fairlane"); err == nil {
+	name := "fairlane"
+	if runtime.GOOS == "windows" {
+		name += ".exe" // not npm's fairlane.cmd, whose child would outlive it
+	}
+	if found, err := exec.LookPath(name); err == nil {
 		return found, nil
 	}
 	built, err := buildOnce()

@@ -61,7 +61,8 @@ func isolatedWith(t *testing.T, build func(path string), programs ...string) boo
 	}()
 	inner := exec.Command("unshare", append(unshare, os.Args[0], "-test.v", "-test.timeout=20m", "-test.parallel=4", "-test.run=^"+t.Name()+"$")...)
 	// A clean environment keeps the user's kubeconfig, proxies and settings out.
-	inner.Env = []string{binaryVariable + "=" + path, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH") + ":/usr/sbin:/sbin", "GODEBUG=netdns=go"}
+	inner.Env = []string{binaryVariable + "=" + path, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH") + ":/usr/sbin:/sbin", "GODEBUG=netdns=go",
+		"PLATFORMS=" + os.Getenv("PLATFORMS")}
 	inner.Stdout, inner.Stderr = t.Output(), t.Output()
 	harness.KillWithParent(inner)
 	check(t, inner.Run())

@@ -18,11 +18,14 @@ const releasedImage = "example.com/fairlane:" + buildinfo.Version
 
 // TestRelease builds a release, installs each of its files outside the checkout with the commands
 // of docs/install.md, and runs a job with each. The installations have no network.
+// PLATFORMS=linux-amd64 saves the minutes that each other platform takes to compile.
 func TestRelease(t *testing.T) {
 	build := func(path string) {
 		dir := filepath.Join(filepath.Dir(path), "release")
 		must(t, "../../deploy/release.sh", dir)
-		check(t, os.Link(filepath.Join(dir, "fairlane-linux-"+runtime.GOARCH), path))
+		if err := os.Link(filepath.Join(dir, "fairlane-linux-"+runtime.GOARCH), path); err != nil {
+			t.Fatalf("%v; PLATFORMS must include this machine's platform", err)
+		}
 	}
 	if !isolatedWith(t, build, "helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "openssl") {
 		return
@@ -31,6 +34,9 @@ func TestRelease(t *testing.T) {
 	t.Run("checksums", d.testChecksums)
 	t.Run("notices", d.testNotices)
 	m := newMachine(t)
+	t.Run("platform packages", d.testPlatformPackages)
+	t.Run("pip without Go", d.testPipWithoutGo)
+	t.Run("npm without Go", d.testNPMWithoutGo)
 	t.Run("binary", func(t *testing.T) { d.testInstalledServer(t, installCommands(t, "install -m")) })
 	t.Run("deb", func(t *testing.T) {
 		d.testInstalledServer(t, installCommands(t, "apt install")+"cmp THIRD_PARTY_NOTICES /usr/share/doc/fairlane/THIRD_PARTY_NOTICES\n")
@@ -67,7 +73,7 @@ func installCommands(t *testing.T, text string) string {
 	check(t, err)
 	for _, block := range regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(block[1], text) {
-			return strings.NewReplacer("amd64", runtime.GOARCH, "sudo ", "").Replace(block[1])
+			return strings.NewReplacer("amd64", runtime.GOARCH, "x64", npmCPU(runtime.GOARCH), "sudo ", "").Replace(block[1])
 		}
 	}
 	t.Fatalf("no documented command has %s", text)
@@ -89,7 +95,7 @@ func (d downloads) testChecksums(t *testing.T) {
 		contains(t, verified, name+": OK")
 	}
 	for line := range strings.Lines(d.shell(t, "grep ^COPY Dockerfile")) {
-		words := strings.Fields(strings.ReplaceAll(line, "$TARGETARCH", "arm64"))
+		words := strings.Fields(strings.ReplaceAll(line, "$TARGETARCH", runtime.GOARCH))
 		contains(t, verified, words[1:len(words)-1]...)
 	}
 }
@@ -98,11 +104,11 @@ func (d downloads) testChecksums(t *testing.T) {
 func (d downloads) testNotices(t *testing.T) {
 	notices := d.shell(t, "cat THIRD_PARTY_NOTICES")
 	contains(t, notices, "Mozilla Public License, version 2.0", "The Go Authors", "preact", "uplot")
-	for _, platform := range []string{"linux-amd64", "linux-arm64", "darwin-amd64", "darwin-arm64"} {
-		info, err := gobuild.ReadFile(filepath.Join(d.dir, "fairlane-"+platform))
+	for _, p := range builtPlatforms() {
+		info, err := gobuild.ReadFile(filepath.Join(d.dir, p.binary()))
 		check(t, err)
-		system, architecture, _ := strings.Cut(platform, "-")
-		contains(t, info.String(), "GOOS="+system, "GOARCH="+architecture, "hashicorp/raft")
+		system, architecture, _ := strings.Cut(p.name, "-")
+		contains(t, info.String(), "GOOS="+system, "GOARCH="+architecture, "CGO_ENABLED=0", "hashicorp/raft")
 		for _, module := range info.Deps {
 			contains(t, notices, module.Path+"@"+module.Version)
 		}
@@ -167,6 +173,7 @@ print(fairlane.__version__, importlib.metadata.version("fairlane"), fairlane.Cli
 		trap "kill $!" EXIT
 		python -c "$2"`, tasks, app)
 	contains(t, out, buildinfo.Version+" "+buildinfo.Version+" WHEEL")
+	d.shell(t, "test ! -e venv/bin/fairlane")
 	d.checkLinks(t, d.shell(t, "cd venv/lib/*/site-packages/fairlane-*.dist-info; test -s licenses/LICENSE; cat METADATA"))
 }
 
@@ -179,9 +186,10 @@ worker.handle(shout, async (text) => text.toUpperCase());
 worker.run();
 console.log(await (await client.enqueue(shout, "tarball", { queue: "js" })).wait());
 await worker.stop();`
-	out := d.shell(t, "echo {} >package.json; export npm_config_offline=true\n"+installCommands(t, "fairlane-client-")+
-		`npm ls; echo "$1" >app.mjs; node app.mjs`, app)
+	out := d.shell(t, "echo {} >package.json; export npm_config_offline=true\n"+
+		`npm install ./fairlane-client-*.tgz; npm ls; echo "$1" >app.mjs; node app.mjs`, app)
 	contains(t, out, "@fairlane/client@"+buildinfo.Version, "TARBALL")
+	d.shell(t, "test ! -e node_modules/.bin/fairlane")
 	d.checkLinks(t, d.shell(t, "cd node_modules/@fairlane/client; test -s LICENSE; cat README.md"))
 }
 

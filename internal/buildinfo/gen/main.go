@@ -15,11 +15,12 @@ const npmVersion = `"name": "@fairlane/client",\s+"version": "`
 // copies maps each file to a pattern for the text that precedes the version.
 var copies = map[string]string{
 	"deploy/helm/fairlane/Chart.yaml": `^version: |^appVersion: "`,
-	"docs/install.md":                 `fairlane[-: ]|fairlane-client-`,
+	"docs/install.md":                 `fairlane[-: ]|fairlane-client-|fairlane[-_]server-(?:[A-Za-z]+-[A-Za-z0-9]+-)?`,
 	"package.json":                    npmVersion,
 	"sdk/js/package-lock.json":        npmVersion,
 	"sdk/js/package.json":             npmVersion,
 	"sdk/python/fairlane/__init__.py": `^__version__ = "`,
+	"sdk/python/pyproject.toml":       `fairlane-server==`,
 }
 
 func main() {

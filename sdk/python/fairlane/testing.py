@@ -8,11 +8,13 @@ import random
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from ._binary import find_binary
 from ._conversion._values import read_result, write_result
 from ._errors import SignalTimeout
 from ._fake import FakeAsyncClient, FakeClient
@@ -122,17 +124,16 @@ def _prerequisite(outcome: object) -> dict[str, Any]:
 def cluster(program: str = "") -> Generator[str, None, None]:
     """Start an empty local cluster and yield its endpoint. The cluster and its data are removed on exit.
 
-    ``program`` is the path of the fairlane binary. It defaults to FAIRLANE_BINARY, or to the binary on PATH.
+    ``program`` is the path of the fairlane binary. It defaults to FAIRLANE_BINARY, then to the binary that ``fairlane[server]``
+    installs, and then to the one on PATH.
     """
-    program = program or os.environ.get("FAIRLANE_BINARY") or shutil.which("fairlane") or ""
-    if not program:
-        raise FileNotFoundError("cannot find the fairlane binary: add it to PATH, or set FAIRLANE_BINARY to its path")
+    program = program or find_binary()
     while True:
         # The three nodes take three ports that follow each other, and three more 100 above them.
         port = random.randrange(20000, 32000)
         endpoint, command = f"127.0.0.1:{port}", [program, "dev", f"--port={port}"]
-        with tempfile.TemporaryFile() as log:
-            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL) as process:
+        with tempfile.TemporaryFile() as log, _data_flags() as data:
+            with subprocess.Popen([*command, *data], stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL) as process:
                 try:
                     # The program prints its endpoint once every node is ready. A request to the port could reach another test's cluster.
                     if any(f"http://{endpoint}".encode() in line for line in process.stdout or ()):
@@ -143,5 +144,22 @@ def cluster(program: str = "") -> Generator[str, None, None]:
                     process.wait()
             log.seek(0)
             words = log.read().decode(errors="replace").strip()
-        if "in use" not in words:
+        if "in use" not in words and "Only one usage" not in words:  # as Windows says it
             raise RuntimeError(f"{' '.join(command)} exited: {words}")
+
+
+@contextmanager
+def _data_flags() -> Generator[list[str], None, None]:
+    """Provide the data directory on Windows, where terminate() leaves the binary no time to remove its own."""
+    if os.name != "nt":
+        yield []
+        return
+    directory = tempfile.mkdtemp(prefix="fairlane-dev-")
+    try:
+        yield [f"--data={directory}"]
+    finally:
+        for _ in range(100):  # the nodes keep their files open until they notice that their parent is gone
+            shutil.rmtree(directory, ignore_errors=True)
+            if not os.path.exists(directory):
+                break
+            time.sleep(0.1)

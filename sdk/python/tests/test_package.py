@@ -86,8 +86,8 @@ class PackageTest(unittest.TestCase):
                 (info,) = site.glob("fairlane-*.dist-info")
                 self.assertEqual((info / "licenses/LICENSE").read_bytes(), (ROOT.parent.parent / "LICENSE").read_bytes())
                 metadata = importlib.metadata.PathDistribution(info)
-                self.assertEqual(metadata.metadata.get_all("Provides-Extra"), ["django", "opentelemetry", "pydantic"])
-                self.assertEqual(["; extra == " in one for one in metadata.requires], [True] * 3)
+                self.assertEqual(metadata.metadata.get_all("Provides-Extra"), ["django", "opentelemetry", "pydantic", "server"])
+                self.assertEqual(["; extra == " in one for one in metadata.requires], [True] * 4)
                 shutil.rmtree(installed)
 
     def test_the_programs_of_the_readme(self) -> None:
@@ -102,6 +102,7 @@ from fairlane import Client
 fl = Client()
 {others}
 if __name__ == "__main__":
+    test_greet()
     test_words()
     test_without_a_cluster()
 """

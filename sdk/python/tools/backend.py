@@ -6,6 +6,7 @@ import ast
 import base64
 import hashlib
 import re
+import stat
 import tarfile
 import zipfile
 from io import BytesIO
@@ -52,17 +53,25 @@ def _metadata() -> str:
 def _wheel(directory: str, files: dict[str, bytes]) -> str:
     files[f"{INFO}/METADATA"] = _metadata().encode()
     files.update({f"{INFO}/licenses/{name}": (ROOT / name).read_bytes() for name in _table("project")["license-files"]})
-    files[f"{INFO}/WHEEL"] = b"Wheel-Version: 1.0\nGenerator: fairlane\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    return write_wheel(directory, NAME, ["any"], files)
+
+
+def write_wheel(directory: str, release: str, platforms: list[str], files: dict[str, bytes]) -> str:
+    """Add WHEEL and RECORD to the files of a release, which is NAME-VERSION, and return the name of the archive."""
+    info, pure = f"{release}.dist-info", "true" if platforms == ["any"] else "false"
+    tags = "".join(f"Tag: py3-none-{platform}\n" for platform in platforms)
+    files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: fairlane\nRoot-Is-Purelib: {pure}\n{tags}".encode()
     record = ""
     for name, data in files.items():
         digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
         record += f"{name},sha256={digest},{len(data)}\n"
-    files[f"{INFO}/RECORD"] = f"{record}{INFO}/RECORD,,\n".encode()
-    wheel = f"{NAME}-py3-none-any.whl"
+    files[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
+    wheel = f"{release}-py3-none-{'.'.join(platforms)}.whl"
     with zipfile.ZipFile(Path(directory) / wheel, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, data in files.items():
             entry = zipfile.ZipInfo(name, BUILT)
-            entry.external_attr = 0o644 << 16
+            # pip makes a script executable only if it is marked as a regular file.
+            entry.external_attr = (stat.S_IFREG | (0o755 if name.startswith(f"{release}.data/scripts/") else 0o644)) << 16
             archive.writestr(entry, data, zipfile.ZIP_DEFLATED)
     return wheel
 
