@@ -18,6 +18,10 @@ func (s *slotRunner) callHandler(f RawHandler, c *claim) (result []byte, err err
 			return nil, err
 		}
 	}
+	l.checkMemoryBudget(c)
+	if err := l.assignDevices(c); err != nil {
+		return nil, err
+	}
 	s.running, c.resume.goroutine = c, s.goroutine
 	if len(l.worker.config.middleware) == 0 {
 		result, err = l.runHandler(&c.handler, f, c)

@@ -46,6 +46,8 @@ type lane struct {
 	index   int
 	text    string
 	slots   int
+	// capsMemory is true if the lane has a memory cap of its own.
+	capsMemory bool
 
 	// freed is poked when run should look again, and ended when a job of the lane has ended.
 	freed, ended chan struct{}
@@ -412,6 +414,7 @@ func (s *slotRunner) runOne(c *claim) *claim {
 func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l := s.lane.session
 	outcome := c.resume.close(err)
+	l.worker.devices.put(c.devices) // after its running steps, and before the cluster frees them
 	if outcome != nil && c.stop.wasDue.Load() && !errors.Is(outcome, ErrSnoozed) {
 		c.cut() // the outage may have caused the failure
 	}

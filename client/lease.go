@@ -40,6 +40,8 @@ type claim struct {
 	actual actualCost
 	resume resumeSlot
 	timed  *timedContext // nil without a max_run
+	// devices are taken from the worker's pool while the handler runs.
+	devices map[string][]int
 
 	ctx     context.Context
 	handler handlerContext // ctx, for the application

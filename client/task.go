@@ -115,9 +115,12 @@ type JobMeta struct {
 	LastAttempt bool
 	Priority    int32
 	// MemoryBytes and Needs are the memory and the counted resources that are reserved for the job.
-	// Fairlane only counts them: it is up to the handler to stay within them.
+	// It is up to the handler to stay within them.
 	MemoryBytes uint64
 	Needs       map[string]uint32
+	// Devices has this attempt's indexes of each resource that it needs, such as {"gpu": [0, 3]}.
+	// No other attempt on this worker gets them until the handler has returned. See [MaxDevices].
+	Devices map[string][]int
 	// LimitedBy lists the job's limits as "name" or "name:key", including those of its queue. Cost
 	// is the estimate that they were charged for this attempt; see [JobMeta.SetCost].
 	LimitedBy []string

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 )
@@ -45,7 +46,9 @@ type Worker struct {
 	declared []declared // that are not put yet; while the worker runs, its session has them
 	running  bool
 
-	reachability reachability
+	reachability   reachability
+	devices        devicePool
+	warnedOfMemory atomic.Bool
 
 	warned warnings
 }
@@ -91,7 +94,7 @@ func WorkerMemory(bytes uint64) WorkerOption { return func(c *workerConfig) { c.
 
 // WorkerResources declares the worker's counted resources, at most 16, for example {"gpu": 2}. The
 // worker gets a job only if enough of each resource that the job [Needs] is free. It has no
-// resource that it does not declare.
+// resource that it does not declare. A handler finds its share in [JobMeta.Devices].
 func WorkerResources(counts map[string]uint32) WorkerOption {
 	return func(c *workerConfig) { c.resources = maps.Clone(counts) }
 }
@@ -159,6 +162,7 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 	cfg.logger = unnamed.With("worker", cfg.name)
 	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
 	w.reachability.worker = w
+	w.devices.init(cfg.resources)
 	return w
 }
 

@@ -125,7 +125,9 @@ func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 		if len(written) == len(res.GetLanes()) {
 			text = written[i]
 		}
-		l.list = append(l.list, newLane(l, i, text, int(m.GetSlots())))
+		n := newLane(l, i, text, int(m.GetSlots()))
+		n.capsMemory = m.GetMemoryBytes() > 0
+		l.list = append(l.list, n)
 	}
 	return l, nil
 }
