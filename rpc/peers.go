@@ -13,12 +13,12 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/internal/neterr"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
@@ -253,9 +253,9 @@ func whyUnreached(err error) string {
 		return errWantsTLS.Error()
 	case errors.As(err, &name):
 		return fmt.Sprintf("cannot resolve the name %q (%s): retrying; check the spelling and DNS", name.Name, name.Err)
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case neterr.Refused(err):
 		return "connection refused: nothing is listening at that address. Start that node, or correct the address"
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
+	case neterr.Unreachable(err):
 		return "no route to that address: check the address and the network"
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded), strings.Contains(text, "Client.Timeout"):
 		return "timed out waiting for a response: check that the node is running and that no firewall blocks the connection"
@@ -267,7 +267,7 @@ func whyUnreached(err error) string {
 		return "its certificate is not valid (" + invalid.Error() + "): issue a new certificate for that node"
 	case errors.As(err, &alert), strings.Contains(text, "remote error: tls"):
 		return "it rejected this node's certificate (" + afterLast(text, "remote error: ") + "): see its log for the reason. All nodes need certificates from the same certificate authority (CA)"
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), neterr.Reset(err):
 		return "it closed the connection: check that this is a node's API address"
 	case connect.CodeOf(err) != connect.CodeUnavailable && errors.As(err, &answer):
 		return "it did not respond like a Fairlane node (" + answer.Message() + "): check that this is a node's API address"

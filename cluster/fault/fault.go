@@ -5,6 +5,7 @@ package fault
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"runtime/debug"
 	"syscall"
 )
@@ -45,7 +46,7 @@ func (e *DataError) Unwrap() error { return e.Err }
 func OfData(err error) error {
 	var system syscall.Errno
 	var again *RestartError
-	if err == nil || errors.As(err, &again) || errors.As(err, &system) && system != syscall.ENOENT {
+	if err == nil || errors.As(err, &again) || errors.As(err, &system) && !errors.Is(system, fs.ErrNotExist) {
 		return err
 	}
 	return &DataError{err}

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 )
 
 // Keep gives a file or directory that was just made to the owner of the directory that it lies in.
@@ -40,7 +39,7 @@ func MkdirAll(path string, mode fs.FileMode) error {
 		}
 		return err
 	}
-	made, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
+	made, err := os.OpenFile(path, os.O_RDONLY|noFollow, 0)
 	if err != nil {
 		return err
 	}
@@ -76,17 +75,11 @@ func KeepAll(directory, like string) error {
 		if err != nil {
 			return err
 		}
-		stat := info.Sys().(*syscall.Stat_t)
-		if stat.Uid != 0 || !info.IsDir() && stat.Nlink > 1 { // another name of it may lie elsewhere
+		if owner, _ := idsOf(info); owner != 0 || !info.IsDir() && hasOtherNames(info) { // another name of it may lie elsewhere
 			return nil
 		}
 		return unlessImpossible(root.Lchown(name, uid, gid))
 	})
-}
-
-func idsOf(info fs.FileInfo) (uid, gid int) {
-	stat := info.Sys().(*syscall.Stat_t)
-	return int(stat.Uid), int(stat.Gid)
 }
 
 func unlessImpossible(err error) error {

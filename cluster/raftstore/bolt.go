@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"sync"
-	"syscall"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
@@ -125,13 +124,13 @@ func (m *mappedBolt) remap(size int64) error {
 		return err
 	}
 	defer file.Close()
-	m.data, err = syscall.Mmap(int(file.Fd()), 0, int(size), syscall.PROT_READ, syscall.MAP_SHARED)
+	m.data, err = mapFile(file, size)
 	return os.NewSyscallError("mmap", err)
 }
 
 func (m *mappedBolt) unmap() (err error) {
 	if m.data != nil {
-		m.data, err = nil, syscall.Munmap(m.data)
+		m.data, err = nil, unmapFile(m.data)
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"runtime/debug"
 	"syscall"
 
@@ -34,7 +35,7 @@ func (e *DamageError) Unwrap() error { return &fault.DataError{Err: e.Cause} }
 // damageOf turns an error of reading a file into a *DamageError, unless the system gave a reason of
 // its own, such as a missing permission.
 func damageOf(path string, err error) error {
-	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && !errors.Is(errno, fs.ErrNotExist) {
 		return fmt.Errorf("cluster: %s: %w", path, err)
 	}
 	if err == nil || errors.As(err, new(*DamageError)) {

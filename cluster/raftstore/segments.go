@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"syscall"
 
@@ -66,6 +67,9 @@ func (s *segmentFiles) Create(dir, name string, size uint64) (types.WritableFile
 // Delete implements types.VFS.
 func (s *segmentFiles) Delete(dir, name string) error {
 	defer s.disk.stepped()
+	if runtime.GOOS == "windows" { // raft-wal fails where a directory cannot be synced
+		return os.Remove(filepath.Join(dir, name))
+	}
 	return s.FS.Delete(dir, name)
 }
 
@@ -101,15 +105,6 @@ func (d *Disk) withReserve(write func() error) error {
 		return write()
 	}
 	return err
-}
-
-// allocatedBytes returns how much disk space a file occupies, or 0 if that is unknown.
-func allocatedBytes(file *os.File) int64 {
-	var stat syscall.Stat_t
-	if syscall.Fstat(int(file.Fd()), &stat) != nil {
-		return 0
-	}
-	return stat.Blocks * 512
 }
 
 // OpenWriter implements types.VFS.

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"syscall"
 
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
@@ -19,7 +18,6 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/walformat"
 )
@@ -205,23 +203,6 @@ func usedBytes(file *os.File, size int64) (int64, error) {
 		end = start
 	}
 	return 0, nil
-}
-
-// lastHole returns the offset of the hole at the end of a file, or its size if the file system
-// reports none. Preallocated space that was never written counts as a hole.
-func lastHole(file *os.File, size int64) int64 {
-	for end := int64(0); ; {
-		start, err := file.Seek(end, unix.SEEK_DATA)
-		if errors.Is(err, syscall.ENXIO) {
-			return end
-		}
-		if err == nil {
-			end, err = file.Seek(start, unix.SEEK_HOLE)
-		}
-		if err != nil || end >= size || end <= start {
-			return size
-		}
-	}
 }
 
 // trimZeros is bytes.TrimRight of zeros, but fast enough for a whole segment.

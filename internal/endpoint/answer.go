@@ -11,7 +11,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"syscall"
+
+	"github.com/fairlane-scheduler/fairlane/internal/neterr"
 )
 
 // MismatchError is the answer of something that cannot be talked to in this way: TLS on one side only, another authority, no node at
@@ -79,12 +80,12 @@ func Do(send func(*http.Request) (*http.Response, error), req *http.Request) (*h
 
 // isCut reports that the other side closed the connection before it answered.
 func isCut(err error) bool {
-	for _, one := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE, net.ErrClosed} {
+	for _, one := range []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed} {
 		if errors.Is(err, one) {
 			return true
 		}
 	}
-	return err != nil && strings.Contains(err.Error(), "server closed idle connection") // net/http has no name for it
+	return neterr.Reset(err) || err != nil && strings.Contains(err.Error(), "server closed idle connection") // net/http has no name for it
 }
 
 // ask the smallest question. A server that refuses a request before it has read all of it closes the connection, and then its answer is often lost.

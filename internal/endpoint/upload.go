@@ -1,9 +1,9 @@
 package endpoint
 
 import (
-	"errors"
 	"net"
-	"syscall"
+
+	"github.com/fairlane-scheduler/fairlane/internal/neterr"
 )
 
 // uploadConn leaves it to Read to report a reset. A proxy that rejects a large request responds and
@@ -12,7 +12,7 @@ type uploadConn struct{ net.Conn }
 
 func (c uploadConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
-	if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+	if neterr.Reset(err) {
 		return len(p), nil // as if the reset had arrived just after the write
 	}
 	return n, err

@@ -38,7 +38,7 @@ var rules = map[string]rule{
 	"fsm":       {pure: true, ours: []string{"scheduler", logGen}},
 	"calendar":  {ours: []string{"fsm", logGen}},
 	"cluster":   {ours: []string{"fsm", "scheduler", "calendar", "internal", logGen}},
-	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", "internal/compat", "internal/history", "internal/alerts", "internal/headroom", "internal/beat", logGen, publicGen}},
+	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", "internal/compat", "internal/history", "internal/alerts", "internal/headroom", "internal/beat", "internal/neterr", logGen, publicGen}},
 	"ui":        {},
 	"client":    {ours: []string{"internal", publicGen}},
 	"internal":  {},
@@ -51,6 +51,7 @@ var rules = map[string]rule{
 	"bench/load":          {ours: []string{"client"}}, // built in the main module
 	"client/otelfairlane": {ours: []string{"client"}},
 	"internal/compat":     {ours: []string{publicGen}},
+	"internal/endpoint":   {ours: []string{"internal/neterr"}},
 	"internal/fsmcost":    {ours: []string{"fsm", "internal/history", logGen}},
 	"internal/headroom":   {ours: []string{logGen}},
 	"internal/history":    {ours: []string{"fsm", logGen}},

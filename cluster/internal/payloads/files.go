@@ -267,15 +267,7 @@ func (f *payloadFile) unreadable(cause error) error {
 func (p *Files) open() (*os.File, error) {
 	p.opening.Lock()
 	defer p.opening.Unlock()
-	path := filepath.Join(p.dir, "payloads.tmp")
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(path); err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
+	return diskio.CreateUnnamed(filepath.Join(p.dir, "payloads.tmp"))
 }
 
 // Check returns why payloads cannot be written, such as an exceeded quota, or nil. It tests the

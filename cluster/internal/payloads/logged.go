@@ -3,7 +3,6 @@ package payloads
 import (
 	"bytes"
 	"context"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/diskio"
 	"github.com/fairlane-scheduler/fairlane/internal/beat"
 )
 
@@ -100,7 +100,7 @@ func (l *loggedPayloads) keep(payload []byte) *loggedPayload {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.segment == nil || l.segment.Name() != path {
-		file, err := os.Open(path) // This descriptor stays readable when the log deletes the segment.
+		file, err := diskio.OpenRemovable(path) // This descriptor stays readable when the log deletes the segment.
 		if err != nil {
 			return nil
 		}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -20,6 +19,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/internal/neterr"
 )
 
 const (
@@ -246,7 +246,7 @@ func pastHangUps(request func() error) error {
 }
 
 func isHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || neterr.Reset(err)
 }
 
 // committed gives the index up to which followers may hear of commits, and whether this node leads in a term.

@@ -2,14 +2,14 @@ package transport
 
 import (
 	"encoding/json"
-	"errors"
 	"io"
 	"net"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/internal/neterr"
 )
 
 // The witness service answers one question per connection: is this leader gone? The question is a
@@ -54,7 +54,7 @@ func (t *Transport) observe(of tenure) report {
 	for _, server := range r.GetConfiguration().Configuration().Servers {
 		if server.ID == of.Leader {
 			answer, err := t.question(server, of)
-			own.Gone = (answer.Gone || errors.Is(err, syscall.ECONNREFUSED)) && t.early.support(of.Term)
+			own.Gone = (answer.Gone || neterr.Refused(err)) && t.early.support(of.Term)
 		}
 	}
 	if own.Gone {
