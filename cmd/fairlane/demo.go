@@ -70,7 +70,7 @@ func isTerminal(f *os.File) bool {
 		return false
 	}
 	null, err := os.Stat(os.DevNull) // a character device where nobody sits
-	return err != nil || !os.SameFile(info, null)
+	return (err != nil || !os.SameFile(info, null)) && acceptsEscapes(f)
 }
 
 // newDemoWorkerCmd is the demonstration's worker; it is started by the verb demo and speaks to it on its standard output.

@@ -5,8 +5,6 @@ import (
 	"io"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 )
 
@@ -14,8 +12,8 @@ import (
 // command has succeeded.
 func (a *app) warnOfUnreadInput(kind string) {
 	if in, ok := a.in.(*os.File); ok && isRedirected(in) {
-		terminal.Printf(a.err, "warning: stdin was not read, so the job has no payload. If that is intended, redirect stdin from /dev/null. "+
-			"To send stdin as the payload, add a dash: fairlane enqueue %s -\n", terminal.ShellWord(kind))
+		terminal.Printf(a.err, "warning: stdin was not read, so the job has no payload. If that is intended, redirect stdin from %s. "+
+			"To send stdin as the payload, add a dash: fairlane enqueue %s -\n", os.DevNull, terminal.ShellWord(kind))
 	}
 }
 
@@ -39,23 +37,7 @@ func isRedirected(in *os.File) bool {
 	if parentKnown && os.SameFile(info, parent) {
 		return false
 	}
-	events := pendingEvents(in)
+	hasInput, idle := pipeState(in)
 	// The writer of a pipeline can be slower than this command.
-	return events&unix.POLLIN != 0 || parentKnown && events == 0
-}
-
-// pendingEvents polls a file for input without waiting.
-func pendingEvents(file *os.File) int16 {
-	events := int16(unix.POLLERR)
-	conn, err := file.SyscallConn()
-	if err != nil {
-		return events
-	}
-	_ = conn.Control(func(fd uintptr) { // a failure leaves POLLERR
-		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		if _, err := unix.Poll(polled, 0); err == nil {
-			events = polled[0].Revents
-		}
-	})
-	return events
+	return hasInput || parentKnown && idle
 }

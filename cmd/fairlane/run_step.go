@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os/exec"
 	"syscall"
 
@@ -72,16 +73,20 @@ func (a *app) runStep(name string, argv []string, stream io.Writer) ([]byte, *re
 	command := exec.Command(argv[0], argv[1:]...)
 	command.Stdin, command.Stderr = a.in, a.err
 	command.Env = append(command.Environ(), resume.StepVariable+"="+name)
-	stdout, err := command.StdoutPipe()
+	stdout, theirStdout, err := shell.Pipe()
+	if err != nil {
+		return nil, &resume.StepError{Status: exitCannotRun, Message: err.Error()}
+	}
+	defer stdout.Close()
+	command.Stdout = theirStdout
 	kept := io.LimitReader(stdout, shell.ResultBytes)
 	if stream != nil {
 		kept = io.TeeReader(kept, stream)
 		command.Env = append(command.Env, resume.StreamVariable+"="+shell.FileID(command.Stdout))
 	}
-	if err == nil {
-		err = command.Start()
-	}
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, syscall.ENOENT) {
+	err = command.Start()
+	theirStdout.Close()
+	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return nil, &resume.StepError{Status: exitNotFound, Message: err.Error()}
 	}
 	if err != nil {

@@ -14,7 +14,8 @@ func serverCmd(a *app, f *serverpkg.Flags) *cobra.Command {
 		Use: "server", Short: "Run a cluster node", Args: cobra.NoArgs,
 		Long: `Run a cluster node. To form a cluster of three, start all three nodes with --bootstrap-expect 3 and
 --join. Alternatively, start the first node with --bootstrap and the others with --join. You can
-leave these flags in place for later restarts.
+leave these flags in place for later restarts. Run production nodes on Linux or macOS; on Windows, a
+node is only for development and tests.
 
 With --tls-ca, --tls-cert and --tls-key, the API and Raft ports accept only TLS. SIGHUP reloads the
 certificates and gossip keys. SIGTERM starts a graceful shutdown: the node transfers leadership,

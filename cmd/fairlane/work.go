@@ -46,6 +46,9 @@ type workFlags struct {
 	stream          bool
 	outputInterval  time.Duration
 	passKey         bool
+	isolateGPUs     bool
+	enforceMemory   bool
+	gpus            gpuNames // nil without isolateGPUs
 	http            string
 	httpKeyFile     string
 }
@@ -75,8 +78,8 @@ The command's environment contains FAIRLANE_JOB_ID, FAIRLANE_FENCE (the fencing 
 FAIRLANE_KIND, FAIRLANE_QUEUE, FAIRLANE_USER, FAIRLANE_ATTEMPT, FAIRLANE_LANE and
 FAIRLANE_COORDINATOR. For a job that a schedule created, FAIRLANE_SCHEDULE, FAIRLANE_FIRE_TIME and
 FAIRLANE_FIRE_CAUSE are filled in too. FAIRLANE_MEMORY_BYTES is the job's memory (0 if it names
-none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. Fairlane only counts
-these: it is up to the command to stay within them, for example with ulimit. For a job with a
+none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. For each of them, a variable
+such as FAIRLANE_DEVICES_GPU=0,3 has the indexes that no other job on this worker has. For a job with a
 W3C trace context, TRACEPARENT and TRACESTATE are set too. FAIRLANE_AFFINITY and FAIRLANE_COST are
 the job's affinity and estimated cost, and FAIRLANE_LIMITED_BY lists its limits, one per line.
 FAIRLANE_ORIGIN is the job's ID or, for a retry in a chain or batch, the ID of the first job in its
@@ -100,7 +103,7 @@ attempts left.
 
 If the job is cancelled, exceeds its time limit or loses its claim, the command and all its child
 processes receive SIGTERM, and SIGKILL after --kill-after. Processes that the command leaves running
-are killed when it exits.
+are killed when it exits. On Windows, Ctrl-Break replaces SIGTERM for commands, and Ctrl-C for the worker.
 
 Commands are stopped in the same way after three quarters of a lease without a response from the
 cluster, unless you pass --run-through-outages. Their jobs are then released without counting toward
@@ -132,6 +135,8 @@ key file, so run untrusted commands as a different user.`,
 	flags.StringVar(&f.user, "only-user", "", "run only the jobs of this `user` (default: all users)")
 	flags.StringVar(&f.memory, "memory", "", "memory budget of all lanes together, a `size` such as 24GiB (default: no limit)")
 	flags.Var(f.resources, "resource", "a counted resource that this worker has, such as gpu=2; can be repeated")
+	flags.BoolVar(&f.isolateGPUs, "isolate-gpus", false, "set CUDA_VISIBLE_DEVICES to each job's own GPUs of the resource gpu, chosen from the worker's value if it has one")
+	flags.BoolVar(&f.enforceMemory, "enforce-memory", false, "kill a command whose processes use more than its job's declared memory, which fails the attempt")
 	flags.Uint32Var(&f.warm, "warm", 1, "`number` of affinities, such as models, that this worker keeps loaded, 1 to 8; it prefers jobs with the ones that it ran last")
 	flags.DurationVar(&f.snooze, "snooze", time.Minute, "how long to postpone a job whose command exits with status 75")
 	flags.DurationVar(&f.grace, "grace", 30*time.Second, "how long running jobs may continue after the worker receives SIGTERM")
@@ -219,9 +224,12 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 			return usagef("--memory %q: %w", f.memory, err)
 		}
 	}
+	if f.gpus, err = a.checkIsolation(f, argv); err != nil {
+		return err
+	}
 	ctx, stop := hearHangup(cmd.Context())
 	defer stop()
-	command := shell.Command{Argv: argv, Grace: f.killWait, Stderr: a.err, OnAbort: a.onAbort}
+	command := shell.Command{Argv: argv, Grace: f.killWait, Stderr: a.err, OnAbort: a.onAbort, KillDetached: f.isolateGPUs}
 	var server *upstream.Server
 	if len(argv) == 0 {
 		server, err = a.modelServer(f)
@@ -263,6 +271,21 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	return a.runCommands(ctx, fairlane.NewWorker(client, options...), f, kinds, command, log)
 }
 
+// checkIsolation checks --enforce-memory and --isolate-gpus, and returns the GPUs for the latter.
+func (a *app) checkIsolation(f workFlags, argv []string) (gpuNames, error) {
+	if len(argv) == 0 && (f.enforceMemory || f.isolateGPUs) {
+		return nil, usagef("--enforce-memory and --isolate-gpus apply to a command, and --http runs none; remove them")
+	}
+	if err := shell.CheckMemory(); f.enforceMemory && err != nil {
+		return nil, usagef("--enforce-memory does not work here: %w", err)
+	}
+	if !f.isolateGPUs {
+		return nil, nil
+	}
+	visible, isSet := a.env(cudaVariable)
+	return workerGPUs(f.resources[gpuResource], visible, isSet)
+}
+
 // runCommands runs a worker whose handler is a command.
 func (a *app) runCommands(ctx context.Context, worker *fairlane.Worker, f workFlags, kinds []string, command shell.Command, log *slog.Logger) error {
 	environment := os.Environ()
@@ -280,7 +303,14 @@ func (a *app) runCommands(ctx context.Context, worker *fairlane.Worker, f workFl
 			command.Stdout = job.Output()
 		}
 		_ = job.SetOutputInterval(f.outputInterval) // checked above
-		return judge.run(ctx, command, jobEnv(environment, job), job)
+		if f.enforceMemory {
+			command.MemoryBytes = job.MemoryBytes
+		}
+		env := jobEnv(environment, job)
+		if f.isolateGPUs {
+			env = append(env, f.gpus.variable(job.Devices))
+		}
+		return judge.run(ctx, command, env, job)
 	}
 	for _, kind := range kinds {
 		worker.HandleFunc(kind, run)
@@ -417,10 +447,8 @@ func (e *runJudge) outcome(err error) error {
 // isStopped reports whether the worker was told to stop when the command failed.
 func (e *runJudge) isStopped(exit *shell.ExitError) bool {
 	lag := failureLag
-	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
-		if exit.Signal == s || exit.Code == exitSignal+int(s) {
-			lag = signalLag
-		}
+	if exit.Interrupted() {
+		lag = signalLag
 	}
 	select {
 	case <-e.stopped:
@@ -468,5 +496,5 @@ func jobEnv(env []string, job *fairlane.RawJob) []string {
 	if job.Trace.Traceparent != "" {
 		own = append(own, "TRACEPARENT="+job.Trace.Traceparent, "TRACESTATE="+job.Trace.Tracestate)
 	}
-	return append(slices.Clone(env), own...)
+	return append(withDevices(env, job.Devices), own...)
 }

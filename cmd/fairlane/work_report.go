@@ -25,7 +25,7 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 	file, err := report.Create()
 	if err != nil { // a worker on a read-only file system must still run jobs
 		e.noReports.Do(func() {
-			e.log.Warn("cannot create "+reportVariable+", so costs, rate limits and give_back lines that commands report are ignored, and fairlane run fails; set TMPDIR to a writable directory", "err", err)
+			e.log.Warn("cannot create "+reportVariable+", so costs, rate limits and give_back lines that commands report are ignored, and fairlane run fails; set "+report.TempVariable+" to a writable directory", "err", err)
 		})
 		result, err := command.Run(ctx, append(env, reportVariable+"="+os.DevNull, resume.Variable+"="), job.Payload)
 		return result, e.outcome(err)
@@ -85,7 +85,7 @@ func (e *runJudge) runResumable(ctx context.Context, command shell.Command, env 
 	server, err := resume.Listen(ctx, file.Dir, resume.Attempt{Job: job, ReadCost: readCost, NoChildren: e.noChildren, IsStopped: e.isStopped})
 	if err != nil {
 		e.noSockets.Do(func() {
-			e.log.Warn("cannot create "+resume.Variable+", so fairlane run fails; set TMPDIR to a directory that supports Unix sockets", "err", err)
+			e.log.Warn("cannot create "+resume.Variable+", so fairlane run fails; set "+report.TempVariable+" to a directory that supports Unix sockets", "err", err)
 		})
 		result, err := command.Run(ctx, append(env, resume.Variable+"="), job.Payload)
 		return result, e.reportedOutcome(job, file, err)

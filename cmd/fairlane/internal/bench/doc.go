@@ -1,5 +1,3 @@
-//go:build unix
-
 // Package bench measures a cluster from outside, as its users see it.
 //
 // A run has load generators (producers that enqueue, workers that claim and finish), one ledger, and a window. The ledger holds

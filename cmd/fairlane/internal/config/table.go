@@ -61,6 +61,8 @@ var WorkSettings = []Setting{
 	{Flag: "kind", Env: "FAIRLANE_WORKER_KINDS", Key: "worker.kinds", Type: list, Reason: "The command can read each job's kind from its environment."},
 	{Flag: "memory", Env: "FAIRLANE_MEMORY", Key: "worker.memory", Reason: "Only you know how much of the machine's memory the jobs may use."},
 	{Flag: "resource", Env: "FAIRLANE_RESOURCE", Key: "worker.resource", Type: list, Reason: "Fairlane does not detect hardware, and a resource can be anything that you count."},
+	{Flag: "isolate-gpus", Env: "FAIRLANE_ISOLATE_GPUS", Key: "worker.isolate_gpus", Type: boolean, Reason: "A command may choose its GPU itself, or use one without declaring it."},
+	{Flag: "enforce-memory", Env: "FAIRLANE_ENFORCE_MEMORY", Key: "worker.enforce_memory", Type: boolean, Reason: "A job's memory may be an estimate, or stand for GPU memory."},
 	{Flag: "warm", Env: "FAIRLANE_WARM", Key: "worker.warm", Type: integer, Reason: "Most workers have room for one model, and a higher number than fits causes reloads."},
 	{Flag: "snooze", Env: "FAIRLANE_SNOOZE", Key: "worker.snooze", Reason: "A job that is not ready does not retry in a tight loop."},
 	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace", Reason: "It matches the Go SDK, and lets short jobs finish without holding up a deploy."},

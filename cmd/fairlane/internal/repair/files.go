@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
@@ -62,25 +62,21 @@ const (
 	lockRetry = 50 * time.Millisecond
 )
 
-// lockDirectory takes an exclusive lock on the directory itself, which lasts until the file is
-// closed. The locks of the stores can't do this job: their files may be corrupt, and they are moved.
-// It returns a nil file if the file system can't lock a directory.
-func lockDirectory(ctx context.Context, dir string) (*os.File, error) {
-	file, err := os.Open(dir)
-	if err != nil {
-		return nil, err
-	}
+var errLocked = errors.New("locked")
+
+// lockDirectory takes an exclusive lock on the directory itself, which lasts until it is closed.
+// The locks of the stores can't do this job: their files may be corrupt, and they are moved.
+// It returns nil if the file system can't lock a directory.
+func lockDirectory(ctx context.Context, dir string) (io.Closer, error) {
 	for began := time.Now(); ; {
-		switch err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {
-		case err == nil:
-			return file, nil
-		case !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR):
-			return nil, file.Close()
-		case time.Since(began) > lockWait:
-			return nil, errors.Join(fmt.Errorf("%s is in use: is another fairlane process using this data directory?", dir), file.Close())
+		if lock, err := tryLock(dir); !errors.Is(err, errLocked) {
+			return lock, err
+		}
+		if time.Since(began) > lockWait {
+			return nil, fmt.Errorf("%s is in use: is another fairlane process using this data directory?", dir)
 		}
 		if err := pause(ctx, lockRetry); err != nil {
-			return nil, errors.Join(err, file.Close())
+			return nil, err
 		}
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -75,7 +75,7 @@ type Config struct {
 // opening the node, then Opened. Fatal, Join and RecordMembers may run concurrently after Resume.
 type Repairer struct {
 	Config
-	lock   *os.File // nil: the file system can't lock a directory
+	lock   io.Closer // nil: the file system can't lock a directory
 	logged *logonce.Log
 
 	mu      sync.Mutex // guards state while a node may be running

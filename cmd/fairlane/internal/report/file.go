@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
@@ -40,12 +39,16 @@ func Create() (File, error) {
 func (f File) Path() string { return filepath.Join(f.Dir, "report") }
 
 // Remove deletes the report and its directory.
-func (f File) Remove() error { return os.RemoveAll(f.Dir) }
+func (f File) Remove() error {
+	if os.Remove(f.Path()) == nil && os.Remove(f.Dir) == nil { // the usual case, which also works under Wine 8
+		return nil
+	}
+	return os.RemoveAll(f.Dir)
+}
 
 // Read parses the report as Parse does. A deleted report is an empty one.
 func (f File) Read() (Report, error) {
-	// Opening a named pipe would block the slot.
-	file, err := os.OpenFile(f.Path(), os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0)
+	file, err := os.OpenFile(f.Path(), os.O_RDONLY|openFlags, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Report{}, nil
 	}

@@ -37,7 +37,7 @@ func (s *Server) step(ctx context.Context, req Request, encoder *json.Encoder, r
 	value, err := fairlane.Step(ctx, s.attempt.Job, string(req.Name), func(ctx context.Context) (fairlane.Raw, error) {
 		return s.runCommand(ctx, string(req.Name), encoder, reports)
 	})
-	if err == nil && req.Stdout == stdout.ID { // printing the value could stream it a second time
+	if err == nil && req.Stdout != "" && req.Stdout == stdout.ID { // printing the value could stream it a second time
 		stdout.AddToResult(value)
 		return nil, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -95,7 +96,7 @@ type devCluster struct {
 // devProcess is the present process of a node.
 type devProcess struct {
 	cmd *exec.Cmd
-	in  io.WriteCloser // closed when this process ends, in whatever way: then the node ends too
+	in  io.WriteCloser // the node shuts down when this is closed, as it is when this process dies
 	id  string
 }
 
@@ -115,7 +116,7 @@ func runDev(cmd *cobra.Command, a *Host, o devOptions) error {
 	if d.binary, err = os.Executable(); err != nil {
 		return err
 	}
-	defer a.OnAbort(func() { d.signal(syscall.SIGKILL) })()
+	defer a.OnAbort(func() { d.each(killNode) })()
 	life, ctx := errgroup.WithContext(cmd.Context())
 	d.life = life
 	defer context.AfterFunc(ctx, func() {
@@ -125,7 +126,7 @@ func runDev(cmd *cobra.Command, a *Host, o devOptions) error {
 		if running { // its workers say goodbye to the cluster
 			<-d.exampleEnded
 		}
-		d.signal(syscall.SIGTERM)
+		d.each(func(p *devProcess) { p.in.Close() })
 	})()
 	listens := make(chan struct{})
 	life.Go(func() error { return d.keep(ctx, 1, sync.OnceFunc(func() { close(listens) })) })
@@ -142,13 +143,15 @@ func runDev(cmd *cobra.Command, a *Host, o devOptions) error {
 	return life.Wait()
 }
 
-// signal all nodes that run.
-func (d *devCluster) signal(s syscall.Signal) {
+func killNode(p *devProcess) { _ = process.Signal(p.cmd, syscall.SIGKILL) } // it may have ended
+
+// each calls f for all nodes that run.
+func (d *devCluster) each(f func(*devProcess)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, p := range d.nodes {
 		if p != nil {
-			_ = process.Signal(p.cmd, s) // it may have ended
+			f(p)
 		}
 	}
 }
@@ -174,7 +177,7 @@ func (d *devCluster) keep(ctx context.Context, node int, listens func()) error {
 			return nil
 		case !errors.As(err, &exit):
 			return fmt.Errorf("node n%d exited: %w", node, errors.Join(err, io.ErrUnexpectedEOF))
-		case exit.ExitCode() >= 0: // no signal
+		case !process.Killed(exit.ProcessState), p.id == "" && exit.Exited(): // on Windows, a failed start looks like a kill
 			return exit
 		}
 		select {
@@ -249,7 +252,7 @@ func (d *devCluster) hear(ctx context.Context, p *devProcess, line string) {
 	case devKill:
 		for _, one := range d.nodes {
 			if one != nil && one.id == id {
-				_ = process.Signal(one.cmd, syscall.SIGKILL)
+				killNode(one)
 			}
 		}
 	case devExample:
@@ -295,6 +298,10 @@ func (d *devCluster) banner(leader string) string {
 		}
 		list = append(list, text)
 	}
+	payload, command := `'{"name":"world"}'`, `sh -c 'cat; sleep 1'`
+	if runtime.GOOS == "windows" { // cmd.exe and PowerShell quote differently
+		payload, command = "42", "findstr ."
+	}
 	return fmt.Sprintf(`Fairlane dev cluster: %d nodes on one machine, not for production
 State is %s
 
@@ -304,8 +311,8 @@ State is %s
   Nodes       %s
   API keys    %s
 
-  Next:       fairlane enqueue hello '{"name":"world"}' --user ana
-              fairlane work -- sh -c 'cat; sleep 1'
+  Next:       fairlane enqueue hello %s --user ana
+              fairlane work -- %s
               fairlane job list
-`, o.nodes, state, o.api(1), o.api(1), o.api(1), strings.Join(list, ", "), "fairlane key create NAME --role client --data "+terminal.ShellWord(filepath.Clean(o.data)))
+`, o.nodes, state, o.api(1), o.api(1), o.api(1), strings.Join(list, ", "), "fairlane key create NAME --role client --data "+terminal.ShellWord(filepath.Clean(o.data)), payload, command)
 }

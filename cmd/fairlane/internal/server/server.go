@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -260,6 +261,9 @@ func Run(cmd *cobra.Command, a *Host, f Flags) error {
 	o, err := f.complete(a)
 	if err != nil {
 		return err
+	}
+	if runtime.GOOS == "windows" {
+		o.logger.Warn("on Windows, a node is only for development and tests, and a power loss can corrupt its data; run production nodes on Linux or macOS")
 	}
 	operator, err := openOperator(f.operatorListen, o.logger)
 	if err != nil {

@@ -75,16 +75,14 @@ func (c Command) find() (string, error) {
 // neverBegan tells whether a run failed because of the machine: its script or the interpreter of that is gone, or the working folder was deleted, as
 // when a new version is deployed beside a worker that runs. nil: it was the job's run.
 func (c Command) neverBegan(path string) error {
-	if folder, err := os.Stat("."); err == nil {
-		if stat, ok := folder.Sys().(*syscall.Stat_t); ok && stat.Nlink == 0 {
-			return errors.New("the worker's working directory was deleted; restart the worker in the new one")
-		}
+	if folder, err := os.Stat("."); err == nil && isDeleted(folder) {
+		return errors.New("the worker's working directory was deleted; restart the worker in the new one")
 	}
 	return cmp.Or(c.script(), interpreter(path))
 }
 
 // readers are interpreters whose first argument, unless it is an option, is the file of a script. Others guess more.
-var readers = regexp.MustCompile(`^(sh|dash|bash|ksh|zsh|perl|ruby|python[0-9.]*)$`)
+var readers = regexp.MustCompile(`^(sh|dash|bash|ksh|zsh|perl|ruby|python[0-9.]*)(\.exe)?$`)
 
 // script says that the command is an interpreter whose script is missing.
 func (c Command) script() error {
@@ -100,6 +98,9 @@ func (c Command) script() error {
 	}
 	return fmt.Errorf("the script %s does not exist", name)
 }
+
+// errBadExeFormat is ERROR_BAD_EXE_FORMAT of Windows.
+const errBadExeFormat = syscall.Errno(193)
 
 // explain why the kernel did not start the program at path.
 func explain(path string, err error) error {
@@ -117,6 +118,10 @@ func explain(path string, err error) error {
 		return missing
 	case info.IsDir():
 		return fmt.Errorf("%s is a directory", path)
+	case runtime.GOOS == "windows" && errors.Is(err, errBadExeFormat):
+		return fmt.Errorf("%s is not a Windows program; name its interpreter before it, such as python or powershell -File", path)
+	case runtime.GOOS == "windows":
+		return err
 	case info.Mode()&0o111 == 0:
 		return fmt.Errorf("%s is not executable; run chmod +x %s", path, path)
 	}
@@ -163,7 +168,7 @@ func headOf(path string) []byte {
 // interpreter says what is wrong with the first line of a script; nil: nothing that is certain.
 func interpreter(path string) error {
 	line, isScript := bytes.CutPrefix(headOf(path), []byte("#!"))
-	if !isScript {
+	if !isScript || runtime.GOOS == "windows" {
 		return nil
 	}
 	line, _, whole := bytes.Cut(line, []byte("\n"))

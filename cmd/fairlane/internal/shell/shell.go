@@ -6,16 +6,14 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
@@ -38,6 +36,11 @@ type Command struct {
 	Argv []string
 	// Grace is the time between SIGTERM and SIGKILL when the run is called off.
 	Grace time.Duration
+	// MemoryBytes, unless it is 0, is what the command's processes may use together before they are
+	// killed with a *MemoryError. See CheckMemory.
+	MemoryBytes uint64
+	// KillDetached also kills the processes that a successful command has left behind with setsid.
+	KillDetached bool
 	// Stdout also gets the command's standard output, as it comes; nil: nobody does. When it fails, so does the run.
 	Stdout io.Writer
 	// OnStart, if set, gets the reader of stdout just before the command starts.
@@ -69,6 +72,15 @@ func (e *ExitError) Error() string {
 	return e.Status + ": " + e.Tail
 }
 
+// end of a command.
+type end struct {
+	// failed is why the command could not be started; nil: it ran.
+	failed error
+	status syscall.WaitStatus
+}
+
+func (e end) succeeded() bool { return e.failed == nil && e.status.ExitStatus() == 0 }
+
 // ErrResultTooLarge is a command that printed more than ResultBytes.
 var ErrResultTooLarge = fmt.Errorf("the output is larger than %d bytes", ResultBytes)
 
@@ -84,23 +96,25 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	}
 	var tail tail
 	cmd := &exec.Cmd{Env: env, Stdin: bytes.NewReader(payload), WaitDelay: time.Second}
-	stdout, err := cmd.StdoutPipe()
+	stdout, theirStdout, err := Pipe()
 	if err != nil {
 		return nil, &StartError{Argv: c.Argv, Err: err}
 	}
+	defer stdout.Close()
+	defer theirStdout.Close()
+	cmd.Stdout = theirStdout
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
-		stdout.Close()
 		return nil, &StartError{Argv: c.Argv, Err: err}
 	}
 	out := &Stdout{ID: FileID(cmd.Stdout), stream: c.Stdout}
-	out.pipe, _ = stdout.(*os.File).SyscallConn() // it fails only for a nil file
+	out.pipe, _ = stdout.SyscallConn() // it fails only for a nil file
 	if c.OnStart != nil {
 		c.OnStart(out)
 	}
 	tree, err := startTree(cmd, path, c.Argv)
+	theirStdout.Close()
 	if err != nil {
-		stdout.Close()
 		stderr.Close()
 		return nil, &StartError{Argv: c.Argv, Err: explain(path, err)}
 	}
@@ -119,20 +133,25 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 		copying.Wait()
 		close(read)
 	}()
+	stopWatching := watchMemory(tree, c.MemoryBytes)
 	end := c.await(ctx, tree, read)
-	succeeded := end.failed == nil && end.status.Exited() && end.status.ExitStatus() == 0 && ctx.Err() == nil
+	exceeded := stopWatching()
+	succeeded := end.succeeded() && ctx.Err() == nil
 	if succeeded {
 		out.Sync() // a blocked stream may have left the end of the result in the pipe
 	}
-	if left := tree.close(succeeded); left > 0 {
+	if left := tree.close(succeeded && !c.KillDetached); left > 0 {
 		fmt.Fprintf(careless{c.Stderr}, "fairlane: %d processes of %q survived SIGKILL: they are blocked in the kernel or belong to another user\n", left, c.Argv)
 	}
-	<-read // Close has closed the pipes
+	stdout.Close()
+	<-read // both pipes are closed
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case end.failed != nil:
 		return nil, &StartError{Argv: c.Argv, Err: explain(path, end.failed)}
+	case !succeeded && exceeded != nil:
+		return nil, exceeded
 	case !succeeded:
 		if why := c.neverBegan(path); why != nil {
 			return nil, &StartError{Argv: c.Argv, Err: why}
@@ -148,9 +167,9 @@ func (c Command) await(ctx context.Context, tree *tree, read <-chan struct{}) en
 	select {
 	case last := <-tree.ended:
 		if c.Linger != nil {
-			c.Linger(ctx, last.status != 0)
+			c.Linger(ctx, last.status.ExitStatus() != 0)
 		}
-		if c.OnSuccess != nil && last.failed == nil && last.status == 0 {
+		if c.OnSuccess != nil && last.succeeded() {
 			c.OnSuccess()
 		}
 		select {
@@ -186,8 +205,10 @@ func exitError(s syscall.WaitStatus, tail string) *ExitError {
 	e := &ExitError{Code: -1, Status: "exit status " + strconv.Itoa(s.ExitStatus()), Tail: tail}
 	if s.Exited() {
 		e.Code = s.ExitStatus()
-		if signal := syscall.Signal(e.Code - shellSignalBase); slices.Contains(crashes, signal) {
+		if signal := syscall.Signal(e.Code - shellSignalBase); slices.Contains(crashes, signal) && runtime.GOOS != "windows" {
 			e.Status += " (probably " + signalText(signal) + ")"
+		} else if uint32(e.Code) >= minWindowsError {
+			e.Status = fmt.Sprintf("exit status %#x", uint32(e.Code)) // as Microsoft's documentation lists them
 		}
 		return e
 	}
@@ -205,6 +226,18 @@ func exitError(s syscall.WaitStatus, tail string) *ExitError {
 // crashes are read that way, because scripts also choose such statuses themselves.
 const shellSignalBase = 128
 
+const (
+	minWindowsError = 0x80000000
+	// windowsInterrupted is the exit code of a Windows process that Ctrl-C or Ctrl-Break has ended.
+	windowsInterrupted = 0xC000013A
+)
+
+// Interrupted reports whether the command ended like one that was asked to stop.
+func (e *ExitError) Interrupted() bool {
+	return uint32(e.Code) == windowsInterrupted || slices.ContainsFunc([]syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP},
+		func(s syscall.Signal) bool { return e.Signal == s || e.Code == shellSignalBase+int(s) })
+}
+
 var crashes = []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS, syscall.SIGILL, syscall.SIGFPE}
 
 // signalText is empty for a signal without a name.
@@ -212,7 +245,7 @@ func signalText(signal syscall.Signal) string {
 	if signal == syscall.SIGKILL {
 		return "SIGKILL, which the OOM killer sends when memory runs out"
 	}
-	return unix.SignalName(signal)
+	return signalName(signal)
 }
 
 // careless writes what it can: that a worker's log can't be written, because its disk is full or its terminal closed, is no failure of a job.

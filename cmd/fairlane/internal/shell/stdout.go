@@ -1,8 +1,6 @@
 package shell
 
 import (
-	"errors"
-	"fmt"
 	"io"
 	"os"
 	"sync"
@@ -15,12 +13,7 @@ func FileID(w io.Writer) string {
 	if !ok {
 		return ""
 	}
-	info, err := file.Stat()
-	if err != nil {
-		return ""
-	}
-	stat := info.Sys().(*syscall.Stat_t)
-	return fmt.Sprint(stat.Dev, ":", stat.Ino)
+	return fileID(file)
 }
 
 // Stdout reads the stdout of a running command. It is safe for concurrent use.
@@ -37,25 +30,19 @@ type Stdout struct {
 }
 
 // read handles what is in the pipe, up to ResultBytes, without waiting for more. It reports whether
-// it stopped for another reason than an empty pipe.
+// it has read anything, or the output has ended.
 func (s *Stdout) read(fd uintptr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for total := 0; s.err == nil && total < ResultBytes; {
-		switch n, err := syscall.Read(int(fd), s.buffer[:]); {
-		case errors.Is(err, syscall.EAGAIN):
-			return false
-		case errors.Is(err, syscall.EINTR):
-		case err != nil:
-			s.err = err
-		case n == 0:
-			s.err = io.EOF
-		default:
-			total += n
-			_, _ = s.result.Write(s.buffer[:n])
-			if s.stream != nil {
-				_, s.err = s.stream.Write(s.buffer[:n])
-			}
+		var n int
+		if n, s.err = readAvailable(fd, s.buffer[:]); n == 0 {
+			return total > 0 || s.err != nil
+		}
+		total += n
+		_, _ = s.result.Write(s.buffer[:n])
+		if s.stream != nil {
+			_, s.err = s.stream.Write(s.buffer[:n])
 		}
 	}
 	return true
@@ -63,7 +50,7 @@ func (s *Stdout) read(fd uintptr) bool {
 
 // readAll reads until the pipe ends or is closed, or until the stream fails.
 func (s *Stdout) readAll() {
-	for ended := false; !ended && s.pipe.Read(s.read) == nil; {
+	for ended := false; !ended && whenReadable(s.pipe, s.read) == nil; {
 		s.mu.Lock()
 		ended = s.err != nil
 		s.mu.Unlock()

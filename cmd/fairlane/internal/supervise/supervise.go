@@ -25,20 +25,6 @@ import (
 // Name is the argument 0 of a supervisor, and what ps shows. The path of the program and its arguments follow.
 const Name = "fairlane: supervisor of"
 
-// FileVariable is the environment variable with the path of the command's report file, whose
-// directory has a name that starts with FileDirPrefix. The supervisor removes both if the worker dies.
-const (
-	FileVariable  = "FAIRLANE_REPORT"
-	FileDirPrefix = "fairlane-report-"
-)
-
-// SocketVariable is the environment variable with the path of the attempt's socket. The socket is
-// beside the report file, or else in a directory whose name starts with SocketDirPrefix.
-const (
-	SocketVariable  = "FAIRLANE_RUN"
-	SocketDirPrefix = "fairlane-run-"
-)
-
 // File descriptors of a supervisor, beside those of the command.
 const (
 	orderFile  = 3 // the worker writes orders; at its end the worker is dead

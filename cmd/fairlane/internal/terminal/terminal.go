@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"runtime"
 	"strconv"
 	"strings"
 	"unicode"
@@ -106,12 +107,19 @@ func (w *Writer) Flush() error {
 	return err
 }
 
-// ShellWord is text as a shell takes it as one word.
+// ShellWord is text as a shell takes it as one word. On Windows, that shell is PowerShell.
 func ShellWord(text string) string {
+	plain := "_-./:@,+="
+	if runtime.GOOS == "windows" {
+		plain = `_-./:\`
+	}
 	if text != "" && !strings.ContainsFunc(text, func(r rune) bool {
-		return !strings.ContainsRune("_-./:@,+=", r) && (r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r))
+		return !strings.ContainsRune(plain, r) && (r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r))
 	}) {
 		return text
+	}
+	if runtime.GOOS == "windows" { // PowerShell also ends a string at a typographic quote
+		return "'" + strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛").Replace(Escape(text)) + "'"
 	}
 	if Escape(text) != text { // only $'...' turns escapes back into characters
 		return "$'" + Escape(strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text)) + "'"

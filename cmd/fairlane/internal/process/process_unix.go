@@ -1,7 +1,5 @@
 //go:build unix
 
-// Package process starts children that do not outlive their purpose: each in a process group of its own, so that what it
-// started ends with it.
 package process
 
 import (
@@ -45,3 +43,6 @@ func Signal(cmd *exec.Cmd, s syscall.Signal) error {
 	}
 	return nil
 }
+
+// Killed reports whether a signal ended a process.
+func Killed(state *os.ProcessState) bool { return state.ExitCode() < 0 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
 )
@@ -22,13 +24,8 @@ type tree struct {
 	// left by SIGKILL; known after close.
 	left int
 	read chan struct{} // closed when the supervisor has said everything
-}
-
-// end of a command.
-type end struct {
-	// failed is why the command could not be started; nil: it ran.
-	failed error
-	status syscall.WaitStatus
+	// group is the command's process group, or 0 before it has started.
+	group atomic.Int64
 }
 
 // startTree starts the program at path. Of cmd it takes the environment and the three files, whose
@@ -76,6 +73,7 @@ func (t *tree) follow(reports *os.File, ended chan<- end) {
 		}
 		switch what {
 		case supervise.ReportStarted:
+			t.group.Store(int64(number))
 			last = end{status: syscall.WaitStatus(syscall.SIGKILL)} // unless it says more: the kernel kills the command with it
 		case supervise.ReportFailed:
 			ended <- end{failed: syscall.Errno(number)}
@@ -113,5 +111,19 @@ func (t *tree) close(spare bool) (left int) {
 	_ = t.cmd.Wait()
 	supervisors.ended(t.cmd)
 	t.orders.Close()
+	if !t.cmd.ProcessState.Success() {
+		t.killGroup()
+	}
 	return t.left
+}
+
+// killGroup stands in for a supervisor that was killed itself, so that the job's devices are not
+// reused while its processes run. The wait is brief, because the dead stay in the group until their
+// new parent collects them.
+func (t *tree) killGroup() {
+	const pause, tries = 2 * time.Millisecond, 500
+	group := int(t.group.Load())
+	for try := 0; group != 0 && try < tries && syscall.Kill(-group, syscall.SIGKILL) == nil; try++ {
+		time.Sleep(pause)
+	}
 }
