@@ -109,10 +109,12 @@ lint-new: $(LINT)
 	cd proto && $(BUF) breaking --against ../.ci/released.binpb
 
 UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
-cross: ## vet everything, tests included, for macOS, and the Go client for Windows
+cross: $(LINT) ## vet everything, tests included, for macOS; lint the binary and the Go client for Windows
 	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
 	GOOS=darwin GOARCH=arm64 $(GO) vet -C bench $(UNOPTIMIZED) ./...
 	GOOS=windows GOARCH=amd64 $(GO) vet $(UNOPTIMIZED) ./client/...
+	GOOS=windows GOARCH=amd64 .ci/lint $(LINT) --tests=false ./cmd/... ./cluster/... ./client/...
+	GOOS=windows GOARCH=amd64 .ci/lint $(LINT) ./e2e/windows
 
 $(LINT): # where micromamba is there, conda-forge's program saves minutes of compiling
 	if command -v micromamba >/dev/null && \
