@@ -232,7 +232,7 @@ func TestImportRulesCatch(t *testing.T) {
 		{"client/a.go", `import "` + module + `/cluster"`, "client may import of ours only"},
 		{"client/a.go", `import "go.opentelemetry.io/otel"`, "only client/otelfairlane"},
 		{"e2e/a_test.go", `import "` + module + `/rpc"`, "e2e may import of ours only"},
-		{"internal/endpoint/a.go", `import "` + module + `/fsm"`, "internal may import of ours only"},
+		{"internal/textfile/a.go", `import "` + module + `/fsm"`, "internal may import of ours only"},
 		{"internal/options/a.go", `import "` + module + `/rpc"`, "internal/options may import of ours only"},
 		{"fsm/internal/jobstore/a.go", `import "sync"`, "fsm is pure"},
 		{"util/a.go", "", "has no rule"},
