@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 )
@@ -102,21 +103,20 @@ func ListenSocket(path string) (*net.UnixListener, error) {
 			return nil, errors.Join(fmt.Errorf("%s: another process is listening on this socket", path), used.Close())
 		}
 	}
+	if runtime.GOOS == "windows" { // there, a socket has no mode, and inherits the access rights of its directory
+		_ = os.Remove(path) // listening fails if it remains
+		return listenAt(path)
+	}
 	private, err := os.MkdirTemp(filepath.Dir(path), ".socket-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(private)
 	at := filepath.Join(private, "s")
-	var listener *net.UnixListener
-	err = atShortPath(at, func(short string) (err error) {
-		listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: short, Net: "unix"})
-		return err
-	})
+	listener, err := listenAt(at)
 	if err != nil {
 		return nil, err
 	}
-	listener.SetUnlinkOnClose(false)
 	if err = os.Chmod(at, 0o600); err == nil {
 		err = os.Rename(at, path)
 	}
@@ -124,6 +124,16 @@ func ListenSocket(path string) (*net.UnixListener, error) {
 		return nil, errors.Join(err, listener.Close())
 	}
 	return listener, nil
+}
+
+func listenAt(path string) (listener *net.UnixListener, err error) {
+	err = atShortPath(path, func(short string) (err error) {
+		if listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: short, Net: "unix"}); err == nil {
+			listener.SetUnlinkOnClose(false)
+		}
+		return err
+	})
+	return listener, err
 }
 
 // atShortPath gives use a path that a system call takes for sockets: a long one leads through a link to its directory.

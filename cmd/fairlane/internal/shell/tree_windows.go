@@ -3,8 +3,8 @@ package shell
 import (
 	"context"
 	"errors"
-	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"syscall"
@@ -45,10 +45,7 @@ func startTree(cmd *exec.Cmd, path string, argv []string) (*tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Path, cmd.Args = path, append([]string{path}, argv[1:]...) // cmd.exe would read a slash in a script's name as an option
-	process.Own(cmd)
-	cmd.SysProcAttr.CreationFlags |= windows.CREATE_SUSPENDED // until it is in the job object
-	if err := cmd.Start(); err != nil {
+	if err := startSuspended(cmd, path, argv); err != nil { // until it is in the job object
 		return nil, errors.Join(err, windows.Close(job))
 	}
 	unavailable := cmd.Process.WithHandle(func(handle uintptr) {
@@ -68,6 +65,14 @@ func startTree(cmd *exec.Cmd, path string, argv []string) (*tree, error) {
 	t := &tree{cmd: cmd, job: job, ended: ended, read: make(chan struct{})}
 	go t.follow(ended)
 	return t, nil
+}
+
+func startSuspended(cmd *exec.Cmd, path string, argv []string) error {
+	cmd.Path = filepath.FromSlash(path) // cmd.exe would read a slash in a batch file's name as an option
+	cmd.Args = append([]string{cmd.Path}, argv[1:]...)
+	process.Own(cmd)
+	cmd.SysProcAttr.CreationFlags |= windows.CREATE_SUSPENDED
+	return cmd.Start()
 }
 
 // follow waits for the command without cmd.Wait, which would close its pipes.
@@ -140,14 +145,12 @@ func (t *tree) close(bool) (left int) {
 
 // tryExec asks Windows whether it would start the program, and runs none of it.
 func tryExec(path string, argv, env []string) error {
-	p, err := os.StartProcess(path, argv, &os.ProcAttr{
-		Env: env, Files: make([]*os.File, 3), Sys: &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED},
-	})
-	if err != nil {
+	cmd := &exec.Cmd{Env: env}
+	if err := startSuspended(cmd, path, argv); err != nil {
 		return err
 	}
-	_ = p.Kill()
-	_, _ = p.Wait()
+	_ = cmd.Process.Kill()
+	_ = cmd.Wait()
 	return nil
 }
 
