@@ -21,7 +21,7 @@ function tsc(...flags) {
 }
 
 /**
- * Returns the program of a thread as one text, which is valid as a script and as a module.
+ * Returns the program of a thread or process as one text, which is valid as a script and as a module.
  * @param {string} name
  */
 function program(name) {
@@ -38,7 +38,7 @@ function program(name) {
 }
 
 /** See src/worker/programs.d.ts. */
-const programs = { connection: program("thread"), room: program("room") };
+const programs = { connection: program("thread"), room: program("room"), supervisor: program("supervisor") };
 /** @param {string} prefix */
 const declared = (prefix) =>
   Object.entries(programs)

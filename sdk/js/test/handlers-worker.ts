@@ -19,6 +19,6 @@ const worker = new Worker(client, { lanes: `${way}:1`, stopMs: 2000, middleware:
 for (const [kind, handler] of Object.entries(handlers)) {
   const task = tasks.find((one) => one.kind === kind) ?? kind;
   if (way === "handle") worker.handle(task as string, handler as () => unknown);
-  else worker.handleIn(new URL("./handlers.js", import.meta.url), [task]);
+  else worker.handleIn(new URL("./handlers.js", import.meta.url), [task], { processes: way === "processes" });
 }
 await worker.run({ signal: new AbortController().signal });

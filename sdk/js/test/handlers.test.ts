@@ -8,12 +8,12 @@ import { startCluster } from "../src/testing.js";
 import { owned } from "./cluster.js";
 import { tasks } from "./handlers.js";
 
-// One set of behaviors, which must be the same for handle and handleIn.
+// One set of behaviors, which must be the same for handle, and for handleIn in threads and in processes.
 
 let cluster: Awaited<ReturnType<typeof startCluster>>, client: Client;
 const workers: ReturnType<typeof spawn>[] = [],
   log: { message: string; job?: string; error?: unknown; stack?: string }[] = [],
-  ways = ["handle", "handleIn"];
+  ways = ["handle", "handleIn", "processes"];
 
 before(async () => {
   cluster = await startCluster();
@@ -192,8 +192,11 @@ for (const way of ways) {
   });
 
   if (way === "handle") continue;
-  test("handleIn: a thread that exits, or is stuck after an error, fails only its own job", async () => {
-    await assert.rejects(result("exit"), /thread exited with status 3/);
+  test(`${way}: a handler that exits, or is stuck after an error, fails only its own job`, async () => {
+    await assert.rejects(
+      result("exit"),
+      way === "handleIn" ? /thread exited with status 3/ : /process exited with status 3/,
+    );
     for (const busy of [false, true]) await assert.rejects(result("stuck", busy), /before resolve/);
     assert.equal(await result("echo", 1), 1);
   });

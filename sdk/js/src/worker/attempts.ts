@@ -5,8 +5,9 @@ import { Live } from "../live.js";
 import { strayMessage, type Log, type Warn } from "../log.js";
 import type { Middleware } from "../middleware.js";
 import { readResults, type Reader } from "../prerequisites.js";
-import { sleep } from "../time.js";
+import { sleep, span } from "../time.js";
 import { within } from "./current.js";
+import { DevicePool, type Devices } from "./devices.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
 import { Relay } from "./relay.js";
@@ -20,6 +21,10 @@ const quickMs = 5;
 /** lingerMs is how long a retry waits in its slot for the previous attempt of its job to return. */
 const lingerMs = 250;
 const maxSnoozeMs = 30_000;
+/** A job waits at most deviceWaitMs for its devices. Otherwise it is released, and its slot pauses. */
+const deviceWaitMs = 10_000,
+  devicePauseMs = 1000,
+  deviceWarningMs = 10_000;
 
 /** Attempts runs the jobs that the connection thread assigns, and reports their outcomes to it. */
 export class Attempts {
@@ -33,6 +38,8 @@ export class Attempts {
   readonly relay = new Relay((m) => this.o.send(m));
   private canRelay = false;
   private cache = new SessionCache("");
+  private readonly devices: DevicePool;
+  private warnedOfDevicesAt = -Infinity;
 
   constructor(
     private readonly o: {
@@ -41,13 +48,16 @@ export class Attempts {
       payloads: Client["payloads"];
       client: Client;
       stopMs: number;
+      resources?: Record<string, number>;
       /** drain aborts when a graceful shutdown begins. */
       drain: AbortSignal;
       log: Log;
       warn: Warn;
       send: (m: ToThread) => void;
     },
-  ) {}
+  ) {
+    this.devices = new DevicePool(o.resources);
+  }
 
   /** Names the jobs that have run since the previous call. */
   takeRecent(): Running[] {
@@ -68,7 +78,8 @@ export class Attempts {
   }
 
   /** prepare returns the function that begins the attempt, which can already be told to stop. */
-  private prepare({ fence, job, lane, timed, leaseMs }: Assigned, cache: SessionCache): () => void {
+  private prepare(assigned: Assigned, cache: SessionCache): () => void {
+    const { fence, job, lane, leaseMs } = assigned;
     const { send, log } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data, intervalMs) => send({ t: "write", fence, data, intervalMs }),
@@ -80,7 +91,13 @@ export class Attempts {
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
     });
     this.running.set(fence, running);
-    return () => void within(running, () => this.attempt(running, timed));
+    if (assigned.ignoresMemory && running.run.memoryBytes) {
+      const message =
+        "this job declares memory, but the worker has no memory budget, so it can run more jobs than fit; " +
+        "set the worker's memoryBytes";
+      this.o.warn("memory budget", message, { job: running.run.id });
+    }
+    return () => void within(running, () => this.attempt(running, assigned));
   }
 
   /** reader reads without the client's timeout, which would fail an attempt during an outage. */
@@ -117,7 +134,7 @@ export class Attempts {
     };
   }
 
-  private async attempt(running: Running, timed: boolean): Promise<void> {
+  private async attempt(running: Running, { timed, maxRunMs }: Assigned): Promise<void> {
     const began = performance.now(),
       { id, kind, attempt, maxAttempts } = running.run,
       handling = this.o.handling(kind);
@@ -129,7 +146,13 @@ export class Attempts {
     else if (earlier) executed = this.postpone(earlier, timed);
     else {
       this.byJob.set(id, running);
-      executed = await execute(running, handling, this.o);
+      const take = () => this.devices.take(running.run.needs, handling.processes?.warmGpus()),
+        devices = take() ?? (await this.waitForDevices(running, take, maxRunMs));
+      if (devices) {
+        running.assign(devices);
+        executed = await execute(running, handling, this.o);
+        this.devices.release(devices); // before the outcome is sent, so that the next claim fits
+      } else executed = this.releaseWithoutDevices(running);
       this.byJob.delete(id);
     }
     const { outcome, error } = executed;
@@ -160,6 +183,29 @@ export class Attempts {
     // Quick attempts that end in the same turn of the loop share a message, and then a commit.
     if (slow || this.running.size === 0) this.report();
     else if (this.done.length === 1) setImmediate(() => this.report());
+  }
+
+  /** The cluster frees a stopped attempt's resources before its work has ended, so a job can arrive too early. */
+  private async waitForDevices(
+    running: Running,
+    take: () => Devices | undefined,
+    maxRunMs = Infinity,
+  ): Promise<Devices | undefined> {
+    const limit = span([running.halted(), this.o.drain], Math.min(deviceWaitMs, maxRunMs / 10));
+    const devices = await this.devices.wait(take, limit.signal);
+    limit.end();
+    return devices;
+  }
+
+  private releaseWithoutDevices(running: Running): Executed {
+    if (running.run.limitedBy.length) running.cost = 0;
+    if (running.stopped || this.o.drain.aborted) return { outcome: { giveBackMs: 0 } };
+    if (performance.now() - this.warnedOfDevicesAt >= deviceWarningMs) {
+      this.warnedOfDevicesAt = performance.now();
+      const message = "a stopped attempt still uses the devices that this job needs; releasing the job";
+      this.o.log("warn", `fairlane: ${message}`, { job: running.run.id });
+    }
+    return { outcome: { giveBackMs: devicePauseMs } };
   }
 
   /** stop runs the signal's listeners in their attempt's context, so that an error in one is contained. */

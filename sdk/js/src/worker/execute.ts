@@ -18,6 +18,8 @@ export type Handler = (args: unknown, run: DurableRun) => unknown;
 /** Handling is a handler, with its task if it was registered with one. */
 export type Handling = {
   releaseAfterMs?: number;
+  /** processes is the pool of a handler that runs in child processes. */
+  processes?: { warmGpus(): (readonly number[])[] };
   task?: { readonly kind: string; readonly args?: Schema<unknown>; readonly result?: "bytes" };
 } & (
   | { handler: Handler }

@@ -14,13 +14,15 @@ import { jitter, onAbort, orAbort, sleep } from "../time.js";
 import { Attempts } from "./attempts.js";
 import { Connection } from "./connection.js";
 import { guardProcess } from "./current.js";
+import { gpuNames } from "./devices.js";
 import type { Handler, Handling } from "./execute.js";
 import type { Config, ToMain, WorkerEvent } from "./messages.js";
-import { Rooms } from "./rooms.js";
+import { Rooms, type Processes } from "./rooms.js";
 import type { DurableRun } from "./resume/types.js";
 
 export { TimedOut } from "../errors.js";
 export { currentRun } from "./current.js";
+export type { Devices } from "./devices.js";
 export type { WorkerEvent } from "./messages.js";
 export { ChildFailed, SignalTimeout, Suspended } from "./resume/errors.js";
 export type { Child, ChildOptions, DurableRun, ResumableRun, Saved } from "./resume/types.js";
@@ -35,9 +37,22 @@ export interface HandlerOptions {
   releaseAfterMs?: number;
 }
 
+export interface HandleInOptions extends HandlerOptions {
+  /**
+   * Runs each job in a child process instead of a thread of the worker, so that a crash or running out of memory
+   * fails only that attempt. See docs/typescript-isolation.md.
+   */
+  processes?: boolean;
+}
+
+function checkFlag(name: string, value: unknown): void {
+  if (typeof (value ?? false) !== "boolean")
+    throw invalid(name, `of type ${typeof value}`, "expected true or false");
+}
+
 function checked({ releaseAfterMs, ...others }: HandlerOptions = {}): HandlerOptions {
   for (const name of Object.keys(others))
-    throw invalid("option " + name, "unknown", "expected releaseAfterMs");
+    throw invalid("option " + name, "unknown", "expected releaseAfterMs or, only for handleIn, processes");
   if (releaseAfterMs !== undefined && !(typeof releaseAfterMs === "number" && releaseAfterMs > 0))
     throw invalid(
       "releaseAfterMs",
@@ -69,6 +84,16 @@ export interface WorkerOptions {
   memoryBytes?: number;
   /** The worker's counted resources, such as `{ gpu: 2 }`, for jobs that have `needs`. */
   resources?: Record<string, number>;
+  /**
+   * Starts each job's process with CUDA_VISIBLE_DEVICES set to its devices of the resource `gpu`. Every handler
+   * must run in processes. See docs/features/resources.md#isolate-gpus.
+   */
+  isolateGpus?: boolean;
+  /**
+   * Kills the process of a job that uses more than its `memoryBytes`, which fails that attempt. Every handler must
+   * run in processes. It is not available on Windows. See docs/features/resources.md#enforce-memory.
+   */
+  enforceMemory?: boolean;
   /**
    * How many affinities, such as models, the worker keeps loaded: 1 (the default) to 8. It prefers jobs with
    * the last `warm` distinct affinities that it claimed.
@@ -111,6 +136,8 @@ const optionNames = [
   "user",
   "memoryBytes",
   "resources",
+  "isolateGpus",
+  "enforceMemory",
   "warm",
   "graceMs",
   "stopMs",
@@ -139,8 +166,9 @@ export class Worker {
   /** rest handles the kinds that have no handler of their own. */
   private rest: Handling | undefined;
   private readonly declared: ((signal: AbortSignal) => Promise<void>)[] = [];
-  /** rooms has the handler threads of each file, by URL. */
+  /** rooms has the handler threads or processes of each file. */
   private readonly rooms = new Map<string, Rooms>();
+  private readonly processes: Processes;
   private readonly middleware: readonly Middleware[];
   private readonly stopMs: number;
   private readonly log: Log;
@@ -174,12 +202,19 @@ export class Worker {
       const want = "expected 0 or more milliseconds; omit it to keep an idle worker running";
       throw invalid("exitWhenIdleMs", String(exitWhenIdleMs), want);
     }
-    if (typeof (options.runThroughOutages ?? false) !== "boolean")
+    for (const name of ["runThroughOutages", "isolateGpus", "enforceMemory"] as const)
+      checkFlag(name, options[name]);
+    if (options.enforceMemory && process.platform === "win32")
       throw invalid(
-        "runThroughOutages",
-        `of type ${typeof options.runThroughOutages}`,
-        "expected true or false",
+        "enforceMemory",
+        "not available on Windows",
+        "omit it, or run the worker on Linux or macOS",
       );
+    this.processes = {
+      gpuNames: options.isolateGpus ? gpuNames(resources["gpu"]) : undefined,
+      enforceMemory: options.enforceMemory ?? false,
+      owners: new Map(),
+    };
     this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
@@ -206,20 +241,29 @@ export class Worker {
   /**
    * Runs the tasks' jobs in worker threads, one thread per running job. Use it for blocking work.
    * `file` is a URL or a path, and its default export must map each kind to a handler. If a handler
-   * does not return within `stopMs` after its signal aborts, its thread is terminated.
+   * does not return within `stopMs` after its signal aborts, its thread is terminated. With
+   * `processes: true`, each running job has a child process instead.
    */
   handleIn(
     file: URL | string,
     tasks: readonly (Pick<Task<unknown, unknown>, "kind"> | string)[],
-    o?: HandlerOptions,
+    { processes, ...o }: HandleInOptions = {},
   ): this {
+    checkFlag("processes", processes);
     const url =
       typeof file === "string" && !file.startsWith("file:") ? pathToFileURL(file).href : String(file);
-    const rooms = this.rooms.get(url) ?? new Rooms(url, this.stopMs, this.log);
+    const key = `${processes ? "processes" : "threads"} ${url}`,
+      rooms =
+        this.rooms.get(key) ?? new Rooms(url, this.stopMs, this.log, processes ? this.processes : undefined);
     for (const given of tasks) {
       const task = typeof given === "string" ? { kind: given } : given;
-      this.add({ task, inThread: (running, args) => rooms.run(running, task, args), ...checked(o) });
-      this.rooms.set(url, rooms);
+      this.add({
+        task,
+        inThread: (running, args) => rooms.run(running, task, args),
+        processes: processes ? rooms : undefined,
+        ...checked(o),
+      });
+      this.rooms.set(key, rooms);
     }
     return this;
   }
@@ -287,6 +331,7 @@ export class Worker {
     if (this.began) throw new Error("a worker can be started only once; create a new one");
     if (this.handlers.size === 0 && !this.rest)
       throw new Error("the worker has no handler: call handle before run");
+    this.checkProcesses();
     this.began = true;
     const turns = new Int32Array(new SharedArrayBuffer(4)),
       { options, client } = this;
@@ -333,6 +378,19 @@ export class Worker {
     }
   }
 
+  /** checkProcesses rejects a handler for which isolateGpus or enforceMemory would silently have no effect. */
+  private checkProcesses(): void {
+    const option = (["isolateGpus", "enforceMemory"] as const).find((name) => this.options[name]),
+      outside = this.rest ?? [...this.handlers.values()].find((handling) => !handling.processes);
+    if (!option || !outside) return;
+    const handler = outside.task ? `the handler for ${JSON.stringify(outside.task.kind)}` : "handleRest";
+    throw invalid(
+      option,
+      `set, but ${handler} does not run in a process`,
+      "register every handler with handleIn(file, tasks, { processes: true })",
+    );
+  }
+
   /** putDeclared waits for a cluster that is not there or full, and throws what it refuses. */
   private async putDeclared(signal: AbortSignal): Promise<void> {
     for (const put of this.declared) {
@@ -359,6 +417,7 @@ export class Worker {
       payloads: this.client.payloads,
       client: this.client,
       stopMs: this.stopMs,
+      resources: config.resources,
       drain,
       log: this.log,
       warn: warnOnceTo(this.log),

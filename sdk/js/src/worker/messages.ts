@@ -2,6 +2,7 @@ import type { Level } from "../log.js";
 import type { Loaded } from "../node.js";
 import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
+import type { Devices } from "./devices.js";
 import type { Thrown } from "./portable.js";
 import type { Suspend } from "./resume/errors.js";
 import type { StepCounts } from "./resume/grants.js";
@@ -73,6 +74,9 @@ export interface Assigned {
   lane: string;
   timed: boolean;
   leaseMs: number;
+  maxRunMs?: number;
+  /** ignoresMemory: the worker has no memory budget, and the lane no memory cap. */
+  ignoresMemory?: boolean;
 }
 
 /** Status is what the cluster has told the main thread about a claim, or DRAINING to release it between steps. */
@@ -122,11 +126,24 @@ export interface RoomData {
   control: MessagePort;
 }
 
-/** @internal */
-export type ToRoom =
-  /** `port` is the job's own channel. `checked` replaces the job's arguments if its task has a schema. */
-  | { t: "run"; port: MessagePort; fence: string; job: Json; checked?: { args: unknown }; result?: "bytes" }
-  | { t: "exit" };
+/** RoomSetup is what a host needs to start a handler thread. `program` is the text of room.ts. */
+export interface RoomSetup {
+  program: string;
+  file: string;
+  stopMs: number;
+}
+
+/** JobRequest is a job for a handler thread. `checked` replaces its arguments if its task has a schema. */
+export interface JobRequest {
+  fence: string;
+  job: Json;
+  devices: Devices;
+  checked?: { args: unknown };
+  result?: "bytes";
+}
+
+/** @internal `port` is the job's own channel. */
+export type ToRoom = ({ t: "run"; port: MessagePort } & JobRequest) | { t: "exit" };
 
 export type FromRoom =
   | ({ t: "busy" } & Busy)

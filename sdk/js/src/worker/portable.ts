@@ -57,3 +57,8 @@ export function firstInstance(value: unknown, seen = new Set<unknown>()): string
   }
   return undefined;
 }
+
+/** bareError has no stack frames, which would show the worker instead of the handler. */
+export function bareError(message: string): Error {
+  return Object.defineProperty(new Error(message), "stack", { value: message });
+}

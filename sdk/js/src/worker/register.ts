@@ -8,7 +8,7 @@ import { Reachability, registerPatienceMs } from "./reachability.js";
 /** Registered is the response to Register. */
 export interface Registered {
   session: string;
-  lanes?: { chain?: string[]; slots?: number }[];
+  lanes?: { chain?: string[]; slots?: number; memoryBytes?: string }[];
   warnings?: string[];
   heartbeatMs?: string;
   memoryBytes?: string;

@@ -207,9 +207,11 @@ void loaded.then(() => tell({ t: "loaded" }));
 control.on("message", (m: ToRoom) => (m.t === "run" ? void begin(m) : exit(0)));
 control.on("messageerror", () => exit(1));
 
-async function begin({ port, fence, job, checked, result }: Extract<ToRoom, { t: "run" }>): Promise<void> {
+async function begin(request: Extract<ToRoom, { t: "run" }>): Promise<void> {
+  const { port, fence, job, devices, checked, result } = request;
   const attempt = new Attempt(port, fence, job),
     { running } = attempt;
+  running.assign(devices);
   const { handlers, middleware } = await loaded;
   attempt.send({ t: "started" });
   const { kind } = running.run;

@@ -8,6 +8,7 @@ import type { TraceContext } from "../trace.js";
 import { argsOf, flowOf, needsOf, prerequisitesOf, time, type Prerequisites } from "../types.js";
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
+import type { Devices } from "./devices.js";
 import type { Outcome, Stop } from "./messages.js";
 import { abortAndWatch } from "./observers.js";
 import type { Backend } from "./resume/claim.js";
@@ -44,10 +45,15 @@ export interface Run {
   readonly labels: Record<string, string>;
   /** The trace context that the job was enqueued with, if any. */
   readonly trace?: TraceContext;
-  /** The memory that the job asked for, or 0. Fairlane does not enforce it; use it to limit a child process. */
+  /** The memory that the job asked for, or 0. It is a limit only if the worker has `enforceMemory`. */
   readonly memoryBytes: number;
   /** The counted resources that are reserved for the job, such as `{ gpu: 1 }`. */
   readonly needs: Record<string, number>;
+  /**
+   * The indexes of those resources that only this attempt has, such as `{ gpu: [1] }`. Every run of the SDK has
+   * this field; it is optional for runs that tests build by hand. See docs/features/resources.md#devices.
+   */
+  readonly devices?: Devices;
   /** The job's limits as "name" or "name:key", including those of its queue. */
   readonly limitedBy: readonly string[];
   /** The estimate that the job's limits were charged for this attempt. `setCost` does not change it. */
@@ -127,6 +133,7 @@ function errorOf(reason: Stop): FairlaneError {
 }
 
 const noPrerequisites = Object.freeze(prerequisitesOf({}));
+const noDevices: Devices = Object.freeze({});
 
 /** Results is one pass over a job's prerequisites. */
 export interface Results {
@@ -234,6 +241,7 @@ export class Running implements Attempt {
       trace: job["trace"] as TraceContext | undefined,
       memoryBytes: Number(job["memoryBytes"] ?? 0),
       needs: needsOf(job) ?? {},
+      devices: noDevices,
       limitedBy,
       cost,
       affinity,
@@ -270,6 +278,12 @@ export class Running implements Attempt {
     };
     Object.defineProperty(run, owner, { value: this });
     this.run = Object.defineProperty(run, "signal", lazySignal) as DurableRun;
+  }
+
+  /** assign sets `run.devices`. They are frozen, because the worker returns the same indexes to its pool. */
+  assign(devices: Devices): void {
+    for (const indexes of Object.values(devices)) Object.freeze(indexes);
+    Object.assign(this.run, { devices: Object.freeze(devices) });
   }
 
   args(): unknown {

@@ -50,6 +50,7 @@ interface Lane {
   readonly index: number;
   readonly text: string;
   readonly slots: number;
+  readonly ignoresMemory: boolean;
   /** taken slots: with a claim that waits, or a job whose handler has not ended. */
   taken: number;
   waiting: number;
@@ -108,6 +109,7 @@ export class WorkerSession {
     this.lanes = (answer.lanes ?? []).map((lane, index) => ({
       index,
       slots: lane.slots ?? 0,
+      ignoresMemory: !config.memoryBytes && !Number(lane.memoryBytes ?? 0),
       text: written[index] ?? "",
       taken: 0,
       waiting: 0,
@@ -423,7 +425,7 @@ export class WorkerSession {
     this.event("started", claim);
     let outcome = await new Promise<Outcome>((resolve) => {
       claim.done = resolve;
-      this.assign(claim, lane.text);
+      this.assign(claim, lane);
     });
     // The main thread has already replaced a result that may be partial.
     const dropped = claim.hadOutage && claim.stopped !== "CANCELLED" && !("result" in outcome);
@@ -444,8 +446,9 @@ export class WorkerSession {
   }
 
   /** assign sends the jobs of one response to the main thread in one message. */
-  private assign({ fence, job, timed, leaseMs }: Claim, lane: string): void {
-    if (this.assigned.push({ fence, job, lane, timed, leaseMs }) === 1) process.nextTick(this.sendAssigned);
+  private assign({ fence, job, timed, leaseMs, limit }: Claim, { text, ignoresMemory }: Lane): void {
+    const assigned = { fence, job, lane: text, timed, leaseMs, maxRunMs: limit?.maxRunMs, ignoresMemory };
+    if (this.assigned.push(assigned) === 1) process.nextTick(this.sendAssigned);
   }
 
   private readonly sendAssigned = (): void => {

@@ -1,9 +1,11 @@
+import type { Devices } from "../devices.js";
 import type { Prerequisite } from "../../prerequisites.js";
 import type { AnyTask, EnqueueOptions, Input, InputOf, Task } from "../../task.js";
 import type { Run } from "../run.js";
 
 /** The run that a worker passes to a handler. It adds to ResumableRun, which applications can implement themselves. */
 export interface DurableRun extends ResumableRun {
+  readonly devices: Devices;
   /**
    * Waits for `ms`, which is at most 30 days, without holding a slot: it suspends the job by throwing Suspended. A
    * later attempt keeps the deadline, and does not sleep again. It returns immediately if `ms` is 0 or less.
