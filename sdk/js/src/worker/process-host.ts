@@ -126,8 +126,8 @@ export class ProcessHost implements Host {
       return isOverflow ? bareError(`the handler process ${heapOverflow}; ${heapRemedy}`) : error;
     }
     if (this.ended) return bareError(`the handler process exited with status ${this.ended.status}`);
-    // A process ignores these signals once it has started, so no handler has run.
-    if (signal === "SIGTERM" || signal === "SIGINT")
+    // A service manager's signal can reach a process before it has begun to ignore it.
+    if ((signal === "SIGTERM" || signal === "SIGINT") && !this.job?.accepted)
       return new GiveBack(`the handler process got ${signal} while it was starting`, 1000);
     const how = signal ? `was killed by ${signal}` : `exited with status ${exitCode}`;
     if (this.overflowed) return bareError(`the handler process ${heapOverflow} and ${how}; ${heapRemedy}`);
