@@ -63,6 +63,15 @@ async def coroutine(args, ctx=None):
     return ctx.attempt
 
 
+def with_step(args, ctx=None):
+    return ctx.step("one", lambda: 1)
+
+
+def with_cursor(args, job_ctx: Any):
+    job_ctx.save("at", job_ctx.attempt)
+    return job_ctx.load("at")
+
+
 def required(args, run):
     return run.attempt
 
@@ -191,6 +200,25 @@ class HandlersTest(HostingTest):
         warned = [message.partition(":")[0] for message in self.logged("Annotate it as")]
         self.assertEqual(warned[:2], [f"k{place}" for place in guesses])
         self.assertEqual(len(warned), len(set(warned)))
+
+    def test_a_name_for_the_run_keeps_it_with_newer_methods(self):
+        tasks = [task(handler.__name__)(handler) for handler in (with_step, with_cursor)]
+        for processes in (False, True):
+            with self.subTest(processes=processes), self.worker(*tasks, processes=processes):
+                self.assertEqual([self.result(one, "a") for one in tasks], [1, 1])
+        self.assertEqual(self.logged("Annotate it as"), [])
+
+    def test_other_names_keep_their_default_with_newer_methods(self):
+        handlers = (
+            lambda args, model=None: model and model.save(),
+            lambda args, config=None: config and config.devices,
+            lambda args, context=None: context and context.step("one", int),
+            lambda args, current=None: current and current.save("at", current.attempt),
+        )
+        tasks = [task(f"k{place}")(handler) for place, handler in enumerate(handlers)]
+        with self.worker(*tasks):
+            self.assertEqual([self.result(one, "a") for one in tasks], [None] * 4)
+        self.assertEqual([message.split()[1] for message in self.logged("keeps its default")], ["context", "current"])
 
     def test_a_worker_of_246fb86_takes_an_async_client(self):
         one = task("k")(required)

@@ -24,8 +24,14 @@ from ._parameters import Supplied, parameters_of
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD, Parameter.VAR_POSITIONAL)
 
-# Without the methods for checkpoints, which Run inherits: in an existing handler, model.save() does not ask for the Run.
-_RUN_ATTRIBUTES = {"job", *(name for name in vars(Run) if not name.startswith("_"))}
+_ALL_ATTRIBUTES = {"job", *(name for name in dir(Run) if not name.startswith("_"))}
+# Using only these asks for the Run under any name. The list must not grow with Run: in a released program, model.save() and
+# config.devices do not ask for it.
+_RUN_ATTRIBUTES = {
+    *("affinity", "attempt", "check", "cost", "drain", "fence", "fire_time", "id", "job", "labels", "last_attempt", "limited_by"),
+    *("memory", "needs", "origin", "prerequisites", "progress", "queue", "results", "set_cost", "set_output_interval", "stopped"),
+    *("user", "will_retry", "write"),
+}
 _RUN_NAME = re.compile(r"_+|_*((\w+_)?ctx|(job_|task_|fairlane_|fl_)?run|(job|task|run)_context)_*|_+context")
 _DOUBTFUL_NAME = re.compile(r"_*(context|job|task|attempt|handle|r|c)_*")
 # The instructions that follow a variable in x["key"], for y in x, y in x, f(**x) and x or {}.
@@ -89,12 +95,16 @@ def _infer(parameter: Parameter, handler: Callable[..., Any] | None) -> Receiver
     name, default = parameter.name, parameter.default
     used = uses(handler, name)
     attributes = used - {"", "="}
-    if attributes - _RUN_ATTRIBUTES or type(default) in (bool, int, float, str, bytes, list, tuple, dict):
+    if attributes - _ALL_ATTRIBUTES or type(default) in (bool, int, float, str, bytes, list, tuple, dict):
         return Receiver()
-    # In out=sys.stdout or out = out or sys.stdout, write is not the Run's.
-    used_as_run = attributes and "=" not in used and (default is None or default is parameter.empty)
-    certain = used_as_run or isinstance(default, Run) or "" in used and _decorates_run_handler(handler)
     named = _RUN_NAME.fullmatch(name)
+    unset = default is None or default is parameter.empty
+    if attributes - _RUN_ATTRIBUTES and not (named and unset or isinstance(default, Run)):
+        doubtful = named or _DOUBTFUL_NAME.fullmatch(name) or attributes & _RUN_ATTRIBUTES
+        return Receiver(doubt=_KEEPS_DEFAULT.format(name) if doubtful else "")
+    # In out=sys.stdout or out = out or sys.stdout, write is not the Run's.
+    used_as_run = attributes and "=" not in used and unset
+    certain = used_as_run or isinstance(default, Run) or "" in used and _decorates_run_handler(handler)
     if parameter.kind is Parameter.VAR_POSITIONAL:
         return Receiver(name if certain else "")
     if certain or named and (default is parameter.empty or not used):
