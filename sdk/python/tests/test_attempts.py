@@ -1,6 +1,7 @@
 """An attempt owns what it starts, and its end is logged as what it is."""
 
 import asyncio
+import concurrent.futures
 import contextlib
 import logging
 import os
@@ -194,6 +195,90 @@ class ExecutorTest(AttemptTest):
                 job, pid = self.start(render_async, "background")
                 self.assertEqual((job.wait(PATIENCE), self.result(following)), (pid, [pid, 0]))
                 path("finish").touch()
+
+
+def is_alive(future):
+    return not future.done()
+
+
+@task("share")
+def share_def(how: str, run: Run) -> None:
+    future = POOL.submit(render)
+    polls = 0
+    while how == "poll" and not all(one.done() for one in [future]):
+        if (polls := polls + 1) == 2:
+            path("waiting").touch()
+        time.sleep(0.01)
+        run.check()
+    while not path("waiting").exists() or not run.stopped(0.01):
+        if how == "result":
+            with contextlib.suppress(concurrent.futures.TimeoutError):
+                future.result(0)
+        elif how == "wait":
+            concurrent.futures.wait([future], 0)
+        elif how == "health check":
+            is_alive(future), is_alive(future)
+        path("waiting").touch()
+    run.check()
+
+
+@task("share.async")
+async def share_async(how: str) -> None:
+    if how == "future":
+        state["shared"] = asyncio.get_running_loop().run_in_executor(None, render)
+    else:
+        state["shared"] = asyncio.create_task(asyncio.to_thread(render))
+        state["shared"].add_done_callback(state.get)
+    await asyncio.sleep(0)
+    path("waiting").touch()
+    if how == "shield":
+        await asyncio.shield(state["shared"])
+    elif how == "wait":
+        await asyncio.wait([state["shared"]])
+    await asyncio.sleep(FOREVER)
+
+
+class SharedWorkTest(AttemptTest):
+    def begin(self, one, how):
+        path("waiting").unlink(missing_ok=True)
+        job, _ = self.start(one, how)
+        until(path("waiting").exists)
+        return job
+
+    def finish(self):
+        path("finish").touch()
+        until(path("finished").exists)
+
+    def test_work_that_the_handler_only_started_frees_the_slot(self):
+        for one, how in ((share_def, "start"), (share_def, "health check"), (share_async, "future"), (share_async, "task")):
+            with self.subTest(how), self.worker(one, following, stop_within=0.2):
+                self.records.clear()
+                self.begin(one, how).cancel()
+                self.assertEqual(self.result(following), [os.getpid(), 0])
+                self.assertEqual(len(self.logged("was not waiting for continues outside its slot: render()")), 1)
+                self.finish()
+
+    def test_a_process_is_replaced_for_it(self):
+        with self.worker(share_def, following, processes=True, stop_within=0.2):
+            self.begin(share_def, "start").cancel()
+            self.assertEqual(self.result(following)[1], 0)
+            self.assertFalse(is_running(path("started").read_text()))
+
+    def test_it_does_not_fail_a_shutdown(self):
+        with self.worker(share_def, grace=0, stop_within=2) as worker:
+            job = self.begin(share_def, "start")
+        self.assertEqual((worker._handlers_left, job.get().state), (None, "pending"))
+        self.finish()
+
+    def test_work_that_the_handler_was_waiting_for_keeps_the_slot(self):
+        for one, how in ((share_def, "result"), (share_def, "wait"), (share_def, "poll"), (share_async, "shield"), (share_async, "wait")):
+            with self.subTest(how, kind=one.kind), self.worker(one, following, stop_within=0) as worker:
+                job, after = self.begin(one, how), self.enqueue(following)
+                job.cancel()
+                self.told(worker)
+                time.sleep(0.3)  # for a slot that is not kept to start the next job
+                self.finish()
+                self.assertEqual(after.wait(PATIENCE)[1], 1)
 
 
 def keep(name):

@@ -55,7 +55,9 @@ class Attempts:
         del self._running[claim.id]
 
     def _is_hung(self, claim: Claim) -> bool:
-        return not self._killable and claim.why is not None and clock() - claim.told >= self._stop_within
+        if self._killable or (claim.executor_work and claim.executor_work.only_background):
+            return False
+        return claim.why is not None and clock() - claim.told >= self._stop_within
 
     def hung(self) -> list[Claim]:
         """List the attempts that should have stopped by now."""

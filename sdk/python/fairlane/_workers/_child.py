@@ -100,7 +100,7 @@ class PipeSink:
 
     def __init__(self, pipe: Connection, fence: int, stop_within: float = 0.0) -> None:
         self.fence = fence
-        self.work = ExecutorWork(stop_within)
+        self.work = ExecutorWork(stop_within, killable=True)
         self.reason: type[Stopped] | None = None
         self.partial = False  # the handler has observed the outage stop
         self._outage_stop = False

@@ -108,7 +108,7 @@ class Runner:
             else:
                 assert claim.output
                 run = ClaimedRun(claim, claim.output)
-                run._executor_work = claim.executor_work = ExecutorWork(self._stop_within)
+                run._executor_work = claim.executor_work = ExecutorWork(self._stop_within, killable=False)
                 replace_closed_loop(None)
                 result, error = execute(task, message, run, self._middleware, functools.partial(self._wait_for, claim, claims), self.warn)
                 claim.captured = run._captured
@@ -129,6 +129,8 @@ class Runner:
         def cancel(task: asyncio.Task[Any]) -> None:
             if not task.done():
                 claims.observe(claim)
+                if claim.executor_work:
+                    claim.executor_work.note_awaited(task)
                 task.cancel()
 
         def started(task: asyncio.Task[Any]) -> None:
