@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from numbers import Integral
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, overload
 
 from ._errors import InvalidArgument, Suspended
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from ._workers._executors import ExecutorWork
 
 T = TypeVar("T")
+MAX_DEVICES = 1024  # a worker's resource with a higher count is a quantity, which has no indexes
 
 
 class Stopped(BaseException):
@@ -236,13 +238,25 @@ class Run(Resumable):
 
     @property
     def memory(self) -> int:
-        """The bytes of memory that the job asked for, or 0. Fairlane does not enforce it; use it to limit a child process."""
+        """The bytes of memory that the job asked for, or 0. Only a worker with ``enforce_memory`` enforces it."""
         return self.job.memory
 
     @property
     def needs(self) -> Mapping[str, int]:
         """The counted resources that are reserved for the job, such as ``{"gpu": 1}``."""
         return self.job.needs
+
+    @property
+    def devices(self) -> Mapping[str, tuple[int, ...]]:
+        """The attempt's own indexes of each resource in ``needs``, such as ``{"gpu": (1,)}``, counted from 0 on this worker.
+
+        A resource of which the worker declares more than 1,024 has no entry. With ``isolate_gpus``, the process sees only
+        its own GPUs, and CUDA numbers them from 0 again: use "cuda:0", not these indexes.
+        """
+        return MappingProxyType(self._devices())
+
+    def _devices(self) -> Mapping[str, tuple[int, ...]]:
+        return {name: tuple(range(count)) for name, count in self.needs.items() if count <= MAX_DEVICES}  # without a worker
 
     @property
     def limited_by(self) -> tuple[str, ...]:

@@ -24,7 +24,7 @@ from ._network._http import BlockingIO, clock, run
 from ._options_gen import Duration
 from ._run import WorkerEvent
 from ._task import Task
-from ._workers import _fixups
+from ._workers import _fixups, _gpus, _memory
 from ._workers._child import Setup
 from ._workers._lifespan import Lifespan
 from ._workers._processes import GOODBYE, PROCESS, Pool, pickled
@@ -50,9 +50,9 @@ class Worker:
     are retried without waiting for their leases to expire. ``user`` restricts the worker to one user's jobs.
 
     ``memory`` is the budget in bytes that the jobs of all lanes share; 0 means no limit. ``resources`` declares counted
-    resources, such as ``{"gpu": 2}``, for jobs that have ``needs``. The cluster only counts them: it is up to the
-    handler to stay within ``run.memory`` and ``run.needs``. ``warm`` is how many affinities, such as models, the worker
-    keeps loaded, from 1 to 8. It prefers jobs with the last ``warm`` distinct affinities that it claimed.
+    resources, such as ``{"gpu": 2}``, for jobs that have ``needs``. Each attempt finds its own indexes of them in
+    ``run.devices``. ``warm`` is how many affinities, such as models, the worker keeps loaded, from 1 to 8. It prefers
+    jobs with the last ``warm`` distinct affinities that it claimed.
 
     ``grace`` is how long handlers can keep running during a graceful shutdown. ``stop_within`` is how long they then
     have after being told to stop. Both are seconds or a timedelta.
@@ -70,6 +70,11 @@ class Worker:
     running after ``stop_within`` is interrupted with an exception, and killed 3 seconds later. Each process runs one job
     at a time. It is replaced after ``jobs_per_process`` jobs, or when a job leaves its resident memory above
     ``max_memory_per_process`` bytes. A slot claims a job only when a process is ready for it.
+
+    Two more options require processes. ``isolate_gpus=True`` starts each process with CUDA_VISIBLE_DEVICES set to its own
+    devices of the resource ``gpu``. The first processes get one GPU each, and a job that needs another number waits for a
+    new process. ``enforce_memory=True`` kills the process of a job that exceeds its declared memory, which fails only
+    that attempt. Without these options, it is up to the handler to stay within ``run.devices`` and ``run.memory``.
 
     ``lifespan`` returns an async context manager that is entered before the first job (in each child process, if any),
     for example to open connections or load a model. If it raises then, the worker stops with that error. Each job
@@ -107,6 +112,8 @@ class Worker:
         warm: int = 1,
         exit_when_idle: Duration | None = None,
         run_through_outages: bool = False,
+        isolate_gpus: bool = False,
+        enforce_memory: bool = False,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -129,8 +136,7 @@ class Worker:
         self._exit_when_idle = seconds(exit_when_idle, "exit_when_idle")
         if self._exit_when_idle is not None and self._exit_when_idle < 0:
             raise InvalidArgument(f"exit_when_idle is {exit_when_idle!r}; expected 0 or more, or None to keep an idle worker running")
-        if run_through_outages not in (True, False):  # the string "false" must not enable it
-            raise InvalidArgument(f"run_through_outages is {run_through_outages!r}; expected True or False")
+        _check_booleans(run_through_outages=run_through_outages, isolate_gpus=isolate_gpus, enforce_memory=enforce_memory)
         self._run_through_outages = run_through_outages
         warn_of_none(user=user)
         self._default_name = not name
@@ -143,6 +149,11 @@ class Worker:
             raise InvalidArgument(f"jobs_per_process is {jobs_per_process}; it must be at least 1 and requires processes=True")
         if max_memory_per_process is not None:
             _check_max_memory(max_memory_per_process, processes)
+        counts = self._registration.get("resources", {})
+        self._isolated_gpus = _gpus.count(counts, processes) if isolate_gpus else 0
+        if enforce_memory:
+            _memory.check_supported(processes)
+        self._enforce_memory = enforce_memory
         own = (*client._config.middleware, *checked_middleware(middleware))
         self._middleware = (*_fixups.middleware(own), *own)
         if processes:
@@ -156,7 +167,7 @@ class Worker:
         self._max_memory_per_process = max_memory_per_process
         self._lifespan = lifespan
         self._observed = observe is not None
-        self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, self._stop_within, processes)
+        self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, self._stop_within, processes, counts)
         self._reachability = Reachability()
         self._former: list[Session] = []  # ended sessions whose handlers are still running
         self._thread: threading.Thread | None = None
@@ -207,6 +218,8 @@ class Worker:
             raise RuntimeError("a worker can be started only once; create a new one")
         if self._processes and getattr(multiprocessing.current_process(), "_inheriting", False):
             raise RuntimeError('handler processes import the main module, so start the worker under if __name__ == "__main__":')
+        # Not in the constructor: a handler process, which sees fewer GPUs, runs that again when it imports the main module.
+        self._gpu_names = _gpus.names(self._isolated_gpus)
         context = contextvars.copy_context()
         self._thread = threading.Thread(target=context.run, args=(self._main,), name="fairlane worker", daemon=True)
         self._thread.start()
@@ -304,6 +317,8 @@ class Worker:
             setup,
             max_jobs=self._jobs_per_process,
             max_memory=self._max_memory_per_process,
+            gpus=self._gpu_names,
+            enforce_memory=self._enforce_memory,
             changed=self._notify,
             failed=self._fail,
             warn=self._runner.warn,
@@ -394,6 +409,12 @@ class Worker:
                 "run.stopped(), or use processes=True so that they can be killed",
             )
             logger.warning("%s", self._handlers_left)
+
+
+def _check_booleans(**options: object) -> None:
+    for name, value in options.items():
+        if value not in (True, False):  # the string "false" must not enable it
+            raise InvalidArgument(f"{name} is {value!r}; expected True or False")
 
 
 def _check_max_memory(limit: object, processes: bool) -> None:

@@ -19,7 +19,7 @@ import struct
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Any, NamedTuple, cast
@@ -32,7 +32,7 @@ from .._resumption._checkpoints import Checkpoints
 from .._resumption._pipe_checkpoints import CLOSED, PipeCheckpoints
 from .._run import Cancelled, ClaimLost, Discard, GiveBack, RateLimited, RetryAfter, Snooze, Stopped, TimedOut
 from .._task import Task
-from . import _child_logging, _programs, _signals
+from . import _child_logging, _gpus, _programs, _signals
 from ._execute import ATTEMPTS, execute
 from ._executors import POLL, ExecutorWork, is_stopped, track_executors
 from ._forks import exit_forked
@@ -262,11 +262,12 @@ class _Loop:
 
 
 class _Process:
-    def __init__(self, pipe: Connection, notes: Notes, setup: Setup) -> None:
+    def __init__(self, pipe: Connection, notes: Notes, setup: Setup, visible_gpus: str | None) -> None:
+        self._visible_gpus = visible_gpus
         self._pipe = pipe
         self._notes = notes
         self._setup = setup
-        self._jobs: queue.SimpleQueue[tuple[PipeSink, str, dict[str, Any]] | None] = queue.SimpleQueue()
+        self._jobs: queue.SimpleQueue[tuple[PipeSink, str, dict[str, Any], Mapping[str, tuple[int, ...]]] | None] = queue.SimpleQueue()
         self._idle: asyncio.Future[None] | None = None
         self._tasks: dict[str, Task[Any, Any]] = {}
         self._around: Around | None = None
@@ -314,7 +315,7 @@ class _Process:
                     continue
                 if word == "run":
                     sink = PipeSink(self._pipe, rest[0], self._setup.stop_within)
-                    self._jobs.put((sink, rest[1], rest[2]))
+                    self._jobs.put((sink, rest[1], rest[2], rest[3]))
                 else:
                     self._jobs.put(None)
                 del rest  # the arguments can be large
@@ -329,6 +330,7 @@ class _Process:
             step()
         self._middleware: Sequence[Middleware] = pickle.loads(self._setup.middleware)
         lifespan: Lifespan | None = pickle.loads(self._setup.lifespan)
+        _gpus.restore(self._visible_gpus)
         self._loop = _Loop()  # only now, because an import may have chosen uvloop
         context = contextvars.copy_context()
         if lifespan:
@@ -337,6 +339,7 @@ class _Process:
             if self._lifespan_error:
                 raise self._lifespan_error
         missing = {kind: why for kind in self._setup.tasks if (why := context.run(self._import, kind))}
+        _gpus.restore(self._visible_gpus)
         self._contexts = JobContexts(context)
         track_executors()
         return missing
@@ -369,12 +372,12 @@ class _Process:
         job[0].send("end", *self._contexts.new().run(self._run, *job))
         return True
 
-    def _run(self, sink: PipeSink, kind: str, message: dict[str, Any]) -> Ended:
+    def _run(self, sink: PipeSink, kind: str, message: dict[str, Any], devices: Mapping[str, tuple[int, ...]]) -> Ended:
         if why := self._import(kind):
             return Ended(error=Failure(why))
         task, pid = self._tasks[kind], os.getpid()
         run = ClaimedRun(Claim({"fence": sink.fence, "job": message}, 0), sink)
-        run._executor_work = sink.work
+        run._executor_work, run._claim.devices = sink.work, devices
         leftovers = Leftovers(self._loop.loop, run)
         replace_closed_loop(self._loop.loop)
         if not inspect.iscoroutinefunction(task.handler):
@@ -453,13 +456,13 @@ def main(pipe: Connection, notes_pipe: Connection) -> None:
         for one in (pipe, notes_pipe):
             os.set_inheritable(one.fileno(), False)
     try:
-        setup, logging_settings = pipe.recv()
+        setup, logging_settings, visible_gpus = pipe.recv()
     except (EOFError, OSError):
         return
     _programs.lead()
     notes = Notes(notes_pipe)
     _child_logging.forward(logging_settings, lambda *record: notes.send("log", *record))
     try:
-        _Process(pipe, notes, setup).live()
+        _Process(pipe, notes, setup, visible_gpus).live()
     except (BrokenPipeError, ConnectionResetError):
         _programs.die()

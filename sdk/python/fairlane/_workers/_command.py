@@ -74,7 +74,8 @@ def run(flags: Namespace, application: Application) -> int:
 
 
 def _check(flags: Namespace) -> None:
-    for flag, needed in (("jobs_per_process", "processes"), ("max_memory_per_process", "processes"), ("take_over", "worker_name")):
+    for_processes = ("jobs_per_process", "max_memory_per_process", "isolate_gpus", "enforce_memory")
+    for flag, needed in (*((flag, "processes") for flag in for_processes), ("take_over", "worker_name")):
         if getattr(flags, flag) and not getattr(flags, needed):
             raise InvalidArgument(f"--{flag} requires --{needed}".replace("_", "-"))
     if flags.reload and flags.exit_when_idle is not None:
@@ -101,6 +102,8 @@ def _worker(flags: Namespace, application: Application) -> Worker:
         "processes": flags.processes,
         "jobs_per_process": flags.jobs_per_process,
         "max_memory_per_process": flags.max_memory_per_process,
+        "isolate_gpus": flags.isolate_gpus,
+        "enforce_memory": flags.enforce_memory,
         "lifespan": _function(flags.lifespan, "--lifespan"),
         "observe": _function(flags.observe, "--observe"),
         "middleware": [instance(path, "--middleware") for path in flags.middleware or ()],

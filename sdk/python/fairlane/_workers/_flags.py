@@ -93,6 +93,8 @@ def add_flags(parser: ArgumentParser) -> None:
     add("--processes", action="store_true", help="run handlers in child processes, one for each slot (default: threads)")
     add("--jobs-per-process", type=_count, metavar="N", help="replace a child process after this many jobs")
     add("--max-memory-per-process", type=_size, metavar="SIZE", help="replace a child process that uses more after a job, such as 2GiB")
+    add("--isolate-gpus", action="store_true", help="set CUDA_VISIBLE_DEVICES of each child process to its job's own GPUs")
+    add("--enforce-memory", action="store_true", help="kill the child process of a job that exceeds its declared memory")
     add("--lifespan", type=_name, metavar="MODULE:NAME", help="function that returns an async context manager for set-up and clean-up")
     add("--middleware", action="append", metavar="MODULE:NAME", help="a Middleware, or its class; can be repeated")
     add("--observe", type=_name, metavar="MODULE:NAME", help="function to call with each WorkerEvent")

@@ -12,6 +12,7 @@ from .._failure import free_locals
 from .._network._core import Call, Message, logger
 from .._network._http import clock, run
 from .._run import Cancelled, Draining, GiveBack, TimedOut
+from ._devices import NotStarted
 from ._lease import Claim, State
 from ._outcome import log_error, log_timeout, outcome, rejected, too_large
 from ._output import FINISH, UNACKNOWLEDGED, Output
@@ -29,11 +30,12 @@ class Lane:
     0 <= waiting <= 1, waiting <= taken <= slots.
     """
 
-    def __init__(self, session: Session, index: int, slots: int) -> None:
+    def __init__(self, session: Session, index: int, slots: int, *, counts_memory: bool) -> None:
         self.session = session
         self.runner = session.worker._runner
         self.index = index
         self.slots = slots
+        self.counts_memory = counts_memory  # the worker has a memory budget, or the lane a cap
         self.taken = 0  # slots with a thread
         self.waiting = 0  # whether one of them waits for a job
         self.idle = 0  # threads without a slot
@@ -185,6 +187,12 @@ class Lane:
         session, claims = self.session, self.session.claims
         if session.draining or not claims.start(claim):
             return self._leave(claim, claims.returned(claim))
+        if not self.counts_memory and claim.memory:
+            self.runner.warn(
+                "memory budget",
+                f"job {claim.id} {claim.kind} declares memory, but the worker has no memory budget, so it can run more jobs than fit; "
+                "set Worker(memory=...) or --memory",
+            )
         self.runner.tell("started", claim)
         began = clock()
         size, report, pause = self._attempt(claim)
@@ -211,9 +219,13 @@ class Lane:
 
     def _attempt(self, claim: Claim) -> tuple[int, Message, float | None]:
         """Run the handler. Returns the size of its result, its outcome, and the pause in seconds if it gave the job back."""
+
+        def stopped() -> bool:
+            return bool(claim.why or claim.outage_stop or self.session.draining)
+
         error, pause = None, None
         try:
-            result, error = self.runner.execute(claim, self.session.claims)
+            result, error = self.runner.execute(claim, self.session.claims, stopped)
             if isinstance(error, GiveBack):
                 pause = error.pause.total_seconds()
             report = outcome(result if len(result) <= MAX_PAYLOAD else b"", error)
@@ -223,7 +235,10 @@ class Lane:
             report = outcome(result, error)
         self.runner.tell("returned", claim, error)
         if error is not None:
-            if pause is not None:
+            if isinstance(error, NotStarted):
+                if claim.job.limited_by and claim.why is not Cancelled:
+                    claim.cost = 0  # or its limits would keep the estimate of an attempt that did nothing
+            elif pause is not None:
                 logger.warning("releasing job %d: %s", claim.id, str(error))
             elif not claim.why and not claim.outage_stop:
                 log_error(claim, error)

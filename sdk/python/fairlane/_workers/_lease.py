@@ -10,7 +10,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
@@ -57,6 +57,7 @@ class Claim:
         self.granted = granted  # from when the lease counts
         self.deadline = granted + self.max_run  # it moves while a step waits for a named limit
         self.release_after = math.inf  # seconds, as in the task
+        self.devices: Mapping[str, tuple[int, ...]] = {}  # the attempt's indexes of each resource
         self.state = State.HELD
         self.started = False
         self.completed = False  # the handler's result exists, so the outage stop can no longer affect it
@@ -86,6 +87,11 @@ class Claim:
         """Replace the job with one whose arguments are decoded."""
         self.message, self._job = message, None
 
+    @property
+    def memory(self) -> int:
+        """The bytes that the job declares, or 0. This does not parse the job."""
+        return int(self.message.get("memoryBytes", 0))
+
     def is_last_attempt(self) -> bool:
         """Report whether a failure uses up ``max_attempts``."""
         return (0 if self.renewed else self.job.charged) + 1 >= self.job.max_attempts
@@ -106,6 +112,9 @@ class ClaimedRun(Run):
         self._claim = claim
         self._sink = sink
         self._abandoned = {}
+
+    def _devices(self) -> Mapping[str, tuple[int, ...]]:
+        return self._claim.devices
 
     def __getattr__(self, name: str) -> JobInfo:
         if name != "job":

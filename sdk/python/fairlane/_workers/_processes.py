@@ -1,7 +1,7 @@
 """Handlers in child processes: for code that holds the GIL, that crashes, or that must be killed. _child has their side.
 
 A process is spawned, never forked, and runs one job at a time. It has no connection to the cluster: the worker's threads carry what
-it writes, and heartbeats continue whatever it does. For each slot, one thread keeps a process running.
+it writes, and heartbeats continue whatever it does. For each seat (see _seats), one thread keeps a process running.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ import os
 import pickle
 import signal
 import threading
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from .._errors import FairlaneError, InvalidArgument
@@ -25,9 +26,11 @@ from .._network._http import clock
 from .._once import Warn
 from .._resumption._pipe_checkpoints import serve
 from .._run import GiveBack, Stopped
-from . import _child, _child_logging, _interrupt, _programs
+from . import _child, _child_logging, _devices, _gpus, _interrupt, _memory, _programs
+from ._devices import NotStarted
 from ._execute import Outcome
 from ._lease import Claim, Claims, State
+from ._seats import Gpus, Seat, choose_gpus, initial_gpus
 
 PROCESS = "fairlane handler"  # the name of handler processes
 STARTUP = 600.0  # seconds in which a process must have entered the lifespan and imported the tasks
@@ -51,7 +54,9 @@ def pickled(value: object, what: str) -> bytes:
 class _Child:
     """One process, as the worker sees it."""
 
-    def __init__(self) -> None:
+    def __init__(self, seat: Seat, visible_gpus: str | None) -> None:
+        self.seat = seat
+        self.visible_gpus = visible_gpus
         context = multiprocessing.get_context("spawn")
         self.pipe: Any
         self.pipe, theirs = context.Pipe()
@@ -62,7 +67,8 @@ class _Child:
                 for end in (self.pipe, theirs):
                     os.set_blocking(end.fileno(), True)  # gevent's sockets are not
             self.process = context.Process(target=_child.main, args=(theirs, their_notes), name=PROCESS)
-            self.process.start()
+            with _gpus.starting_with(visible_gpus):
+                self.process.start()
         self.pid = self.process.pid or 0
         self.deadline = clock() + STARTUP  # when it is killed
         self.started = False  # it has been ready
@@ -73,6 +79,9 @@ class _Child:
         self.lifespan_programs: set[_programs.Program] | None = None
         self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
         self.cut_programs_short = False  # it exited normally, but programs of finished jobs were still running
+        self.fresh_size = 0  # bytes before its first job; this and the next two only with enforce_memory
+        self.limit: _memory.Limit | None = None  # of its running job
+        self.overrun = ""  # the error of the job for whose memory it was killed
         self.gone = threading.Event()
         self._sending = threading.RLock()
 
@@ -95,9 +104,15 @@ class _Child:
     def quit(self) -> None:
         """Ask it to exit normally, so that the lifespan and atexit functions can clean up."""
         self.deadline = min(self.deadline, clock() + GOODBYE)
+        self._doom_gpu_users()
         self.send("quit")
 
+    def _doom_gpu_users(self) -> None:
+        if self.seat.gpus and not self.gone.is_set():  # all its descendants have its GPUs, which the next process will get
+            self.doomed |= _programs.started_by(self.pid) or set()
+
     def kill(self) -> None:
+        self._doom_gpu_users()
         if self.process.exitcode == 0 and not self.doomed and _programs.started_by(self.pid, self.lifespan_programs):
             self.cut_programs_short = True
         self.process.kill()
@@ -124,7 +139,8 @@ class _Child:
 class Pool:
     """The handler processes of a worker. Safe for threads.
 
-    ``changed`` is called when a process becomes ready, and ``failed`` if a slot's first process cannot start.
+    ``changed`` is called when a process becomes ready, and ``failed`` if an initial process cannot start. ``gpus`` has
+    the names of the GPUs to isolate, if any.
     """
 
     def __init__(
@@ -133,6 +149,8 @@ class Pool:
         *,
         max_jobs: int | None,
         max_memory: int | None,
+        gpus: Sequence[str],
+        enforce_memory: bool,
         changed: Callable[[], object],
         failed: Callable[[BaseException], object],
         warn: Warn,
@@ -143,6 +161,8 @@ class Pool:
         self._stop_within = setup.stop_within
         self._max_jobs = max_jobs or math.inf
         self._max_memory = max_memory or math.inf
+        self._gpus = gpus
+        self._meter = _memory.Meter() if enforce_memory else None
         self._tell_changed = changed
         self._tell_failed = failed
         self._warn = warn
@@ -151,16 +171,20 @@ class Pool:
         self._all: set[_Child] = set()
         self._holders: set[int] = set()  # the threads of the slots for which a process is reserved
         self._importable: set[str] = set()  # the kinds that some process has imported
-        self._keepers: list[threading.Thread] = []
+        self._slots = 0
+        self._seats: list[Seat] = []  # those that have not ended
+        self._demand: Counter[Gpus] = Counter()  # the jobs that have a process or wait for one
         self._closed = threading.Event()
         self._pid = os.getpid()
         atexit.register(self.close)
 
-    def warm(self, count: int) -> None:
-        """Keep this many processes running."""
-        while len(self._keepers) < count:
-            self._keepers.append(threading.Thread(target=self._keep, name="fairlane process", daemon=True))
-            self._keepers[-1].start()
+    def warm(self, slots: int) -> None:
+        """Start the processes for this many slots. Only the first call has an effect."""
+        with self._changed:
+            if not self._slots:
+                self._slots = slots
+                for gpus in initial_gpus(slots, len(self._gpus)):
+                    self._add(Seat(gpus, initial=True))
 
     def close(self) -> None:
         """End all processes."""
@@ -169,32 +193,52 @@ class Pool:
             return  # a forked process is exiting, and the processes are its parent's
         with self._changed:
             self._closed.set()
-            children = list(self._all)
+            seats, children = list(self._seats), list(self._all)
+            for seat in seats:
+                seat.retired.set()
         for child in children:
             child.quit()
         end = clock() + 2 * GOODBYE
-        for keeper in self._keepers:
-            keeper.join(max(end - clock(), 0))
+        for seat in seats:
+            seat.ended.wait(max(end - clock(), 0))
         for child in children:
-            if not child.gone.is_set():  # its keeper is stuck, for example in a log handler
+            if not child.gone.is_set():  # its seat's thread is stuck, for example in a log handler
                 child.kill()
 
     # ---- the life of a process
 
-    def _keep(self) -> None:
-        """Start one process after the other. The previous one has exited by then, so its memory is free."""
+    def _add(self, seat: Seat) -> None:
+        """Start a seat's thread. The caller holds the lock."""
+        threading.Thread(target=self._occupy, args=(seat,), name="fairlane process", daemon=True).start()
+        self._seats.append(seat)
+
+    def _occupy(self, seat: Seat) -> None:
+        try:
+            for earlier in seat.after:
+                earlier.ended.wait()
+            seat.after = ()
+            self._keep(seat)
+        finally:
+            with self._changed:
+                seat.retired.set()
+                self._seats.remove(seat)
+                self._changed.notify_all()
+            seat.ended.set()
+
+    def _keep(self, seat: Seat) -> None:
+        """Start one process after the other. The previous one has exited by then, so its memory and its GPUs are free."""
         first, pause = True, 0.0
-        while not self._closed.wait(pause):
+        while not seat.retired.wait(pause):
             child = None
             try:
-                child = _Child()
+                child = _Child(seat, _gpus.value(self._gpus, seat.gpus) if self._gpus else None)
                 error = self._watch(child)
             except Exception as failed:
                 error = failed
             finally:
                 if child:
                     self._bury(child)
-            if self._closed.is_set():
+            if seat.retired.is_set():
                 return
             status = child and child.process.exitcode
             pause = min(max(2 * pause, POLL), MAX_PAUSE)
@@ -206,24 +250,29 @@ class Pool:
                     logger.warning("an idle handler process %s; starting another one in %g s", child.how_it_ended(), pause)
             elif error or status not in (-signal.SIGTERM, -signal.SIGINT):  # a signal for the worker can hit a process that is starting
                 error = error or _not_started(f"it {child and child.how_it_ended()}; its own error, if any, is on stderr")
-                if first:
-                    self._tell_failed(error)
+                seat.problem = str(error)
+                if first:  # if a job asked for this seat, that job is released, and the next one tries again
+                    if seat.initial:
+                        self._tell_failed(error)
                     return
                 self.problem = type(error).__name__
                 logger.warning("cannot start a handler process; retrying in %g s: %s", pause, error.__cause__ or error)
 
     def _watch(self, child: _Child) -> BaseException | None:
         """Read a process's notes until it exits or is overdue. Returns why it did not start, if it said so."""
-        child.send(self._setup, _child_logging.settings())
+        child.send(self._setup, _child_logging.settings(), child.visible_gpus)
         with self._changed:
             self._all.add(child)
-        if self._closed.is_set():
+        if child.seat.retired.is_set():
             child.quit()
-        error, exited = None, False
+        error, exited, sampled = None, False, 0.0
         try:
             while clock() < child.deadline:
-                if child.notes.pipe.poll(POLL):
+                if child.notes.pipe.poll(max(sampled + _memory.INTERVAL - clock(), 0) if self._meter else POLL):
                     error = self._read_note(child) or error
+                if self._meter and clock() >= sampled + _memory.INTERVAL:
+                    self._enforce(child, self._meter)
+                    sampled = clock()
                 if not exited and not child.process.is_alive():
                     # The processes that it forked keep the pipe open. Its last notes are still worth reading.
                     exited, child.deadline = True, clock() + 1
@@ -234,6 +283,19 @@ class Pool:
             child.process.join(1)
             return error
         return error if error or exited else _not_started(f"it was not ready within {STARTUP:g} s")
+
+    def _enforce(self, child: _Child, meter: _memory.Meter) -> None:
+        """Kill a process whose job exceeds its memory. The job's own thread cannot do this, because the cluster can block it."""
+        limit = child.limit
+        if not limit or not (overrun := meter.overrun(child.pid, limit)):
+            return
+        with self._changed:
+            if child.limit is not limit:  # that job has ended
+                return
+            child.limit, child.overrun = None, overrun
+            self._withdraw(child)
+        child.doomed |= _programs.started_by(child.pid) or set()
+        child.kill()
 
     def _read_note(self, child: _Child) -> BaseException | None:
         word, *rest = child.notes.receive() or ("",)
@@ -259,23 +321,26 @@ class Pool:
                 return _not_started(why)
             logger.warning("jobs of the kind %s will fail: %s", kind, why)
         child.lifespan_programs = _programs.started_by(child.pid)
+        child.fresh_size = self._meter.size(child.pid) if self._meter else 0
         with self._changed:
-            if self._closed.is_set() or not child.process.is_alive():
+            if child.seat.retired.is_set() or not child.process.is_alive():
                 return None
             self._importable |= self._setup.tasks.keys() - missing.keys()
             child.started, child.usable, child.deadline = True, True, math.inf
             self.usable += 1
-            self.problem = ""
+            child.seat.ready = True
+            self.problem = child.seat.problem = ""
             self._idle.insert(0, child)
-            self._changed.notify()
+            self._changed.notify_all()
         self._tell_changed()
         return None
 
     def _withdraw(self, child: _Child) -> bool:
         """Give a process no further job, and report whether it was idle."""
         with self._changed:
-            self.usable -= child.usable
-            child.usable = False
+            if child.usable:
+                self.usable -= 1
+                child.usable = child.seat.ready = False
             if idle := child in self._idle:
                 self._idle.remove(child)
             return idle
@@ -289,7 +354,11 @@ class Pool:
                 "killed programs that a handler had left running, because its process has exited. Wait for them in the handler, "
                 "or start those that must survive with subprocess.Popen(..., start_new_session=True)",
             )
+        patience = math.inf if child.seat.gpus else GOODBYE
+        _programs.wait_dead(child.pid, child.doomed, patience)
         child.process.join(GOODBYE)
+        while child.seat.gpus and child.process.is_alive():
+            child.process.join(GOODBYE)
         child.notes.pipe.close()
         with self._changed:
             self._all.discard(child)
@@ -298,35 +367,124 @@ class Pool:
     # ---- jobs
 
     def reserve(self, within: float) -> bool:
-        """Reserve a ready process for the calling slot, or confirm its reservation. Without one, a slot must not claim a job."""
+        """Reserve a ready process for the calling slot, or confirm its reservation. Without one, a slot must not claim a job.
+
+        With isolated GPUs, only the job tells which process it needs. Each seat that is not ready then holds back one slot.
+        """
         slot = threading.get_ident()
         with self._changed:
             self._holders.discard(slot)
-            if reserved := self._changed.wait_for(lambda: len(self._holders) < self.usable, within):
+            if reserved := self._changed.wait_for(lambda: len(self._holders) < self._capacity(), within):
                 self._holders.add(slot)
             return reserved
+
+    def _capacity(self) -> int:
+        return self._slots - (len(self._seats) - self.usable) if self._gpus else self.usable
 
     def unreserve(self) -> None:
         """End the calling slot's reservation."""
         with self._changed:
             self._holders.discard(threading.get_ident())
-            self._changed.notify()
+            self._changed.notify_all()
 
-    def run(self, kind: str, claim: Claim, claims: Claims) -> Outcome:
+    def choose(self, resource: str, free: Collection[int], count: int) -> Sequence[int]:
+        """Choose a job's indexes of a resource, so that it can reuse a process."""
+        if resource != _gpus.GPU or not self._gpus:
+            return _devices.lowest(resource, free, count)
+        with self._changed:
+            return choose_gpus(self._seats, free, count)
+
+    def run(self, kind: str, claim: Claim, claims: Claims, stopped: Callable[[], bool]) -> Outcome:
         """Run a job's handler in a process, which is killed if the handler does not stop in time."""
+        gpus = claim.devices.get(_gpus.GPU, ()) if self._gpus else ()
+        with self._changed:
+            self._demand[gpus] += 1
+        try:
+            child = self._wait_for_process(claim, gpus, stopped) if self._gpus or self._meter else self._reserved_process()
+            return (b"", child) if isinstance(child, GiveBack) else self._run_in(child, kind, claim, claims)
+        finally:
+            with self._changed:
+                self._demand -= Counter([gpus])
+
+    def _reserved_process(self) -> _Child | GiveBack:
         with self._changed:
             child = self._idle.pop() if self._idle else None
-        if not child or not child.process.is_alive():
-            if child:
+        if child and child.process.is_alive():
+            return child
+        if child:
+            self._withdraw(child)
+        return GiveBack(0, "its handler process exited before the job started")
+
+    def _wait_for_process(self, claim: Claim, gpus: Gpus, stopped: Callable[[], bool]) -> _Child | GiveBack:
+        """Take a process that has exactly these GPUs and is not too large for the job, which may have to start first.
+
+        Only the job's end limits the wait. If it were released instead, two jobs could forever end each other's starting processes.
+        """
+        seats, replaced = self._provide(gpus), False
+        while True:
+            with self._changed:
+                # After ending one process that is too large, wait for its replacement instead of ending the others too.
+                only_fresh = replaced and not all(seat.ready for seat in seats)
+                child = next((one for one in reversed(self._idle) if one.seat.gpus == gpus and not (only_fresh and one.jobs)), None)
+                if not child:
+                    if stopped() or self._closed.is_set():
+                        return NotStarted(0)
+                    if broken := next((seat for seat in seats if seat.problem or seat.retired.is_set()), None):
+                        break
+                    self._changed.wait(_devices.POLL)
+                    continue
+                self._idle.remove(child)
+            if child.process.is_alive() and self._set_limit(child, claim):
+                return child
+            replaced = True
+            self._withdraw(child)
+            child.quit()
+        which = f" with {_gpus.VARIABLE}={_gpus.value(self._gpus, gpus)}" if self._gpus else ""
+        logger.warning("releasing job %d, because the handler process%s that it needs cannot start: %s", claim.id, which, broken.problem)
+        return NotStarted()
+
+    def _provide(self, gpus: Gpus) -> list[Seat]:
+        """Return the seats with exactly these GPUs, after adding one if each job that wants them does not have one."""
+        with self._changed:
+            seats = [seat for seat in self._seats if seat.gpus == gpus and not seat.retired.is_set()]
+            if not self._gpus or len(seats) >= self._demand[gpus] or self._closed.is_set():
+                return seats
+            # The job owns these indexes, so none of the seats that have one of them is running a job.
+            earlier = [seat for seat in self._seats if set(seat.gpus) & set(gpus)]
+            for seat in earlier:
+                seat.retired.set()
+            evicted = [child for child in self._all if child.seat in earlier]
+            for child in evicted:
                 self._withdraw(child)
-            return b"", GiveBack(0, "its handler process exited before the job started")
+            seats.append(Seat(gpus, initial=False, after=earlier))
+            self._add(seats[-1])
+        for child in evicted:
+            child.quit()
+        return seats
+
+    def _set_limit(self, child: _Child, claim: Claim) -> bool:
+        """Start enforcing a job's memory, unless earlier jobs have already made the process too large for it."""
+        if not self._meter or not claim.memory:
+            return True
+        size = self._meter.size(child.pid) if child.jobs else 0
+        if size > claim.memory:
+            logger.info("replacing a handler process that uses %d MiB, more than job %d declares", size >> 20, claim.id)
+            return False
+        child.limit = _memory.Limit(claim.memory, max(size - child.fresh_size, 0))
+        return True
+
+    def _run_in(self, child: _Child, kind: str, claim: Claim, claims: Claims) -> Outcome:
         child.jobs += 1
-        child.send("run", claim.fence, kind, claim.message)
+        child.send("run", claim.fence, kind, claim.message, claim.devices)
         claims.on_stop(claim, lambda: child.send_stop(claim))
         try:
             ended = self._listen(child, claim, claims)
         except Exception as broken:
             return b"", self._abort(child, claim, broken)
+        with self._changed:
+            child.limit = None
+        if child.overrun:  # its outcome was already in the pipe
+            return b"", self._abort(child, claim, EOFError())
         if ended.error and ended.original:
             # Only an observer is worth importing a library that the handler alone has loaded.
             ended.error.__cause__ = unpack(ended.original, str(ended.error), may_import=self._setup.send_exceptions)
@@ -395,7 +553,7 @@ class Pool:
         if isinstance(broken, (EOFError, OSError)):
             child.quit()
             child.gone.wait()
-            return Failure(f"the handler process {child.how_it_ended()}")
+            return Failure(child.overrun or f"the handler process {child.how_it_ended()}")
         child.has_job_programs()
         child.kill()
         child.gone.wait()
@@ -420,6 +578,8 @@ class Pool:
             with self._changed:
                 if child.usable:
                     self._idle.append(child)
+                    if self._gpus or self._meter:  # only then can a job be waiting for a process
+                        self._changed.notify_all()
                     return
         self._withdraw(child)
         child.quit()

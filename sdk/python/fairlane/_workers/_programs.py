@@ -10,7 +10,10 @@ import multiprocessing
 import os
 import signal
 import sys
+import time
 from typing import NamedTuple, NoReturn
+
+from .._network._http import clock
 
 
 class Program(NamedTuple):
@@ -18,6 +21,9 @@ class Program(NamedTuple):
 
     pid: int
     started: int
+
+
+Table = dict[Program, tuple[int, int]]  # the parent and the session of each process
 
 
 def lead() -> None:
@@ -45,43 +51,63 @@ def die() -> NoReturn:
 
 def started_by(leader: int, without: set[Program] | None = None) -> set[Program] | None:
     """List a session's programs and their descendants, except ``without`` and theirs. None: this system cannot tell."""
-    table = _table()
-    if table is None:
+    live = table()
+    if live is None:
         return None if hasattr(os, "killpg") else set()
-    members = {one for one, (_, session) in table.items() if session == leader}
-    found = _with_descendants(table, members) - _with_descendants(table, (without or set()) & table.keys())
+    found = members(live, leader) - _with_descendants(live, (without or set()) & live.keys())
     return {one for one in found if one.pid != leader}
 
 
-def kill(leader: int, others: set[Program]) -> None:
-    """Kill the programs of a session, and those of ``others`` that still run."""
+def members(live: Table, leader: int) -> set[Program]:
+    """List the processes of a session, including its leader, and their descendants."""
+    return _with_descendants(live, {one for one, (_, session) in live.items() if session == leader})
+
+
+def kill(leader: int, others: set[Program]) -> bool:
+    """Kill the programs of a session, and those of ``others`` that still run. Reports whether /proc showed any that it may kill."""
     if not hasattr(os, "killpg"):
-        return
+        return False
     with contextlib.suppress(OSError):
         os.killpg(leader, signal.SIGKILL)
-    for program, (_, session) in (_table() or {}).items():
+    found = False
+    for program, (_, session) in (table() or {}).items():
         if session == leader or program in others:
             with contextlib.suppress(OSError):
                 os.kill(program.pid, signal.SIGKILL)
+                found = True
+    return found
 
 
-def _table() -> dict[Program, tuple[int, int]] | None:
-    """Read the parent and the session of every live process."""
-    if sys.platform != "linux" or not os.path.exists("/proc/self/stat"):
+def wait_dead(leader: int, others: set[Program], within: float) -> None:
+    """Like ``kill``, and wait until they are dead. A killed process holds its GPU until the driver has freed its memory."""
+    end, pause = clock() + within, 0.005
+    while kill(leader, others) and clock() < end:
+        time.sleep(pause)
+        pause = min(2 * pause, 0.5)
+
+
+def has_proc() -> bool:
+    """Report whether this system has Linux's /proc."""
+    return sys.platform == "linux" and os.path.exists("/proc/self/stat")
+
+
+def table() -> Table | None:
+    """Read all live processes. None: this system cannot tell."""
+    if not has_proc():
         return None
-    table = {}
+    live: Table = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb", buffering=0) as file:
             fields = file.read(4096).rpartition(b")")[2].split()
-            if fields[0] != b"Z":
-                table[Program(int(name), int(fields[19]))] = int(fields[1]), int(fields[3])
-    return table
+            if fields[0] != b"Z" or int(fields[17]) > 1:  # a process looks like a zombie as soon as its main thread has exited
+                live[Program(int(name), int(fields[19]))] = int(fields[1]), int(fields[3])
+    return live
 
 
-def _with_descendants(table: dict[Program, tuple[int, int]], roots: set[Program]) -> set[Program]:
+def _with_descendants(live: Table, roots: set[Program]) -> set[Program]:
     found: set[Program] = set()
     while roots:
         found |= roots
         parents = {one.pid for one in roots}
-        roots = {one for one, (parent, _) in table.items() if parent in parents} - found
+        roots = {one for one, (parent, _) in live.items() if parent in parents} - found
     return found

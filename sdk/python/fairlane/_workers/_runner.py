@@ -20,6 +20,7 @@ from .._once import Once
 from .._run import Discard, Snooze, WorkerEvent
 from .._task import Task
 from ._attempts import Attempts
+from ._devices import Devices, lowest
 from ._execute import Outcome, execute
 from ._executors import ExecutorWork, track_executors
 from ._forks import exit_forked
@@ -41,8 +42,10 @@ class Runner:
         observe: Callable[[WorkerEvent], object] | None,
         stop_within: float,
         killable: bool,
+        resources: Mapping[str, int],
     ) -> None:
         self.attempts = Attempts(stop_within, killable)
+        self._devices = Devices(resources)
         self._stop_within = stop_within
         self.warn = Once().warn
         self.pool: Pool | None = None
@@ -88,8 +91,8 @@ class Runner:
         if self.pool:
             self.pool.unreserve()
 
-    def execute(self, claim: Claim, claims: Claims) -> Outcome:
-        """Run a job's handler and return its result or exception."""
+    def execute(self, claim: Claim, claims: Claims, stopped: Callable[[], bool]) -> Outcome:
+        """Run a job's handler and return its result or exception. ``stopped`` ends a wait for devices or a process."""
         task = self._tasks.get(claim.kind, self._rest)
         if not task:
             # A cluster gives such jobs only to workers that could not say what they handle: it is being upgraded, or there are too many.
@@ -103,8 +106,10 @@ class Runner:
             message = self._payloads.decode_job(claim.message)
             if message is not claim.message:
                 claim.replace(message)
+            if instead := self._devices.take(claim, self.pool.choose if self.pool else lowest, stopped):
+                return b"", instead
             if self.pool:
-                result, error = self.pool.run(task.kind, claim, claims)
+                result, error = self.pool.run(task.kind, claim, claims, stopped)
             else:
                 assert claim.output
                 run = ClaimedRun(claim, claim.output)
@@ -123,6 +128,7 @@ class Runner:
         finally:
             del error  # its traceback refers to this frame
             claim.task = None
+            self._devices.release(claim)
             self.attempts.end(claim)
 
     def _wait_for(self, claim: Claim, claims: Claims, awaitable: Awaitable[Any]) -> Any:

@@ -61,7 +61,10 @@ class Session:
         self.changed = threading.Condition(self.lock)  # of the lanes' counts, and of the end
         self._pulse = threading.Condition()  # of news, for the heartbeats
         self._news = False
-        self.lanes = [Lane(self, index, int(lane["slots"])) for index, lane in enumerate(answer["lanes"])]
+        self.lanes = [
+            Lane(self, index, int(lane["slots"]), counts_memory=any(int(one.get("memoryBytes", 0)) for one in (answer, lane)))
+            for index, lane in enumerate(answer["lanes"])
+        ]
         self.idle_watch = IdleWatch(self)
         self._undeclared_until = 0.0
         self._ghosts: dict[int, int] = {}
