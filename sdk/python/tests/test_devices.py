@@ -96,19 +96,21 @@ class IndexTest(DevicesTest):
                 self.assertEqual(self.result(use, needs=ONE)["gpu"], [0])
                 self.assertEqual(self.result(use).keys(), {"pid", "visible"})
 
+    @mock.patch("fairlane._workers._devices.WARNING_GAP", FOREVER)
     def test_a_handler_that_ignores_its_stop_keeps_its_index(self):
+        self.client.set_limit(self.queue, cost_rate=(10**6, 60), max_cost=1000)
         with self.worker(use, slots=3, resources=TWO, stop_within=0) as worker:
             hung = self.hold(needs=ONE)
             blocking(worker._core.end_session(worker._session.id))  # so the indexes must also outlive a session
             hung.cancel()
             self.assertEqual(self.result(use, needs=ONE)["gpu"], [1])
-            both = self.enqueue(use, needs=TWO, max_run=5)
+            both = self.enqueue(use, needs=TWO, max_run=10, limited_by=[self.queue], cost=100)
             until(lambda: both.get().attempt >= 3)
             self.assertNotIn(str(both.id), lines("attempts"))
-            self.assertLess(len(self.logged("a stopped attempt still uses the devices")), both.get().attempt - 1)
-            self.assertTrue(self.logged("a stopped attempt still uses the devices"))
+            self.assertEqual(len(self.logged("a stopped attempt still uses the devices")), 1)
             path(f"finish {hung.id}").touch()
             self.assertEqual(both.wait(PATIENCE)["gpu"], [0, 1])
+            self.assertEqual(self.client.limit(self.queue).total_cost, 100)  # the releases cost nothing
 
     @mock.patch("fairlane._workers._devices.MAX_WAIT", FOREVER)
     def test_a_job_waits_for_devices_until_they_are_free_or_it_is_stopped(self):
