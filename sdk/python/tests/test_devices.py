@@ -1,5 +1,6 @@
 """Each attempt has its own devices, and with isolate_gpus, no two live processes have the same GPU."""
 
+import asyncio
 import fcntl
 import os
 import random
@@ -44,6 +45,8 @@ async def driver():
     visible = os.environ[VARIABLE]
     if visible == "-1" and path("gpu required").exists():
         raise RuntimeError("no CUDA GPUs are available")
+    while path(f"slow {visible}").exists():
+        await asyncio.sleep(0.02)
     for entry in {*visible.split(",")} - {"-1"}:
         locks.append(os.open(path(f"lock {entry}"), os.O_CREAT | os.O_RDWR))
         try:
@@ -197,6 +200,16 @@ class IsolateTest(IsolatedTest):
             self.assertEqual(job.get().charged, 0)
             job.cancel()
             self.assertEqual(self.result(use, needs=ONE)["visible"], "GPU-a")
+
+    def test_a_job_that_waits_for_a_process_holds_only_its_own_slot(self):
+        path("slow -1").touch()
+        with self.isolated(slots=2, gpus=1) as worker:
+            job = self.enqueue(use)
+            until(lambda: len(worker._runner.pool._all) == 2)
+            for _ in range(2):
+                self.assertEqual(self.result(use, needs=ONE)["visible"], "GPU-a")
+            path("slow -1").unlink()
+            self.assertEqual(job.wait(PATIENCE)["visible"], "-1")
 
     def test_the_main_module_sees_the_variable_and_cannot_change_it(self):
         self.program(PROGRAM)

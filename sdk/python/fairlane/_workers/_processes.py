@@ -379,7 +379,10 @@ class Pool:
             return reserved
 
     def _capacity(self) -> int:
-        return self._slots - (len(self._seats) - self.usable) if self._gpus else self.usable
+        if not self._gpus:
+            return self.usable
+        # A job that waits for a seat already occupies a slot.
+        return self._slots - sum(not (seat.ready or seat.retired.is_set() or self._demand[seat.gpus]) for seat in self._seats)
 
     def unreserve(self) -> None:
         """End the calling slot's reservation."""
