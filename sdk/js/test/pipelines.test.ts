@@ -188,6 +188,7 @@ test("a duplicate that drops options is logged once, on every path", async (t) =
     warn = (message: string): void => void dropped.push(/waiting job: (\w+)/.exec(message)?.[1]);
   const { client, step } = setting(t, { logger: { ...quiet, warn } }),
     debounced = { unique: "k", debounceMs: 3_600_000 };
+  await client.format.require("protobuf", {}); // or the first large request is JSON
   const plain = { task: step, args: "b", options: debounced };
   const paths: [EnqueueOptions, () => Promise<unknown>][] = [
     [{ priority: 5 }, () => client.enqueue(step, "b", debounced)],
