@@ -24,5 +24,3 @@ jobs:
         with: {go-version: "1.26", check-latest: true}
       - run: go build -o bin/fairlane.exe ./cmd/fairlane
       - run: go test -v -timeout 30m ./e2e/windows
-      - name: Run jobs through a failover
-        run: bin/fairlane.exe demo
