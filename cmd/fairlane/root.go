@@ -132,7 +132,8 @@ func (a *app) prepare(cmd *cobra.Command) error {
 		a.warnOfTimeout()
 	}
 	if a.output != outputJSON { // errors are an object there
-		for _, note := range config.Misnamed(a.names(), config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable, httpKeyVariable)) {
+		names := slices.DeleteFunc(a.names(), func(name string) bool { return strings.HasPrefix(name, devicesPrefix) })
+		for _, note := range config.Misnamed(names, config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable, httpKeyVariable)) {
 			_, _ = fmt.Fprintf(a.err, "fairlane: %s\n", note)
 		}
 	}

@@ -44,6 +44,14 @@ func TestWorkAssignsDevices(t *testing.T) {
 	k.says("ben", exitOK, words("enqueue k --queue own --need gpu=3 --wait"), "cuda=5,GPU-8932f937,2 gpu=0,1,2")
 }
 
+func TestDevicesAreNoMisspelledSettings(t *testing.T) {
+	t.Parallel()
+	_, _, errs := cli{env: map[string]string{"FAIRLANE_DEVICES_GPU_MEMORY": "0", "FAIRLANE_GPU_MEMORY": "0"}}.run(t, "work")
+	if strings.Contains(errs, "FAIRLANE_DEVICES") || !strings.Contains(errs, "FAIRLANE_GPU_MEMORY") {
+		t.Error(errs)
+	}
+}
+
 func TestWorkRefusesImpossibleIsolation(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ visible, args, want string }{
