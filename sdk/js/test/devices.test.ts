@@ -44,6 +44,12 @@ test("isolateGpus: a process keeps its GPUs for the next job, and ends before an
   assert.deepEqual(await run("see", null, gpus(1)), one);
   assert.equal((await run<Seen>("see", null, gpus(2))).visible, "5,GPU-b");
   assert(!isAlive(one.pid));
+
+  if (process.platform !== "linux") return;
+  const [crashing, detached] = await run<[number, number]>("detach", null, gpus(2));
+  process.kill(crashing, "SIGKILL");
+  await run("see", null, gpus(1));
+  assert(!isAlive(detached));
 });
 
 test("a worker warns once of a job's memory, unless it has a budget or the lane a cap", async (t) => {

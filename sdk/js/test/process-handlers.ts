@@ -53,6 +53,7 @@ export default {
     if (then === "spin") spin();
     await sleep(120_000, undefined, { signal: run.signal });
   },
+  detach: () => [process.pid, spawn("sleep", ["120"], { detached: true, stdio: "ignore" }).pid!],
   async compute(_: unknown, run: DurableRun) {
     await run.write(`${process.pid}\n`);
     for (;;) run.signal.throwIfAborted();

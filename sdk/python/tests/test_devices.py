@@ -192,6 +192,14 @@ class IsolateTest(IsolatedTest):
             self.assertEqual(self.result(use, needs=ONE)["visible"], "GPU-a")
         self.assertEqual(lines("shared"), [])
 
+    @unittest.skipUnless(sys.platform == "linux", "needs /proc")
+    def test_a_detached_program_of_a_crashed_process_ends_before_its_gpu_is_used(self):
+        with self.isolated(slots=1, gpus=1):
+            first = self.result(use, "detached program", needs=ONE)
+            os.kill(first["pid"], signal.SIGKILL)
+            until(lambda: len(lines("loaded")) == 2)
+            self.assertEqual((is_running(first["program"]), lines("shared")), (False, []))
+
     def test_a_job_whose_process_cannot_start_is_released(self):
         path("gpu required").touch()
         with self.isolated(slots=2, gpus=1):

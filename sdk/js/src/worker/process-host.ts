@@ -5,7 +5,7 @@ import type { Channel, Host, Notice } from "./host.js";
 import { deserialize, serialize, type FromProcess, type ToProcess } from "./ipc.js";
 import type { FromJob, JobRequest, RoomSetup } from "./messages.js";
 import { bareError, unpack } from "./portable.js";
-import { hasSubprocesses, killTree } from "./process-tree.js";
+import { gpuOwnerVariable, hasSubprocesses, killTree } from "./process-tree.js";
 import { supervisor } from "./programs.js";
 import { GiveBack } from "./steer.js";
 
@@ -30,7 +30,7 @@ export class ProcessHost implements Host {
   constructor(
     setup: RoomSetup,
     private readonly notify: (m: Notice) => void,
-    env: Record<string, string> = {},
+    private readonly env: Record<string, string> = {},
   ) {
     // The program arrives on stdin. The arguments after "-" only label the process in ps.
     const child = spawn(process.execPath, [...inheritedFlags(), "-", "fairlane-handler", setup.file], {
@@ -69,7 +69,7 @@ export class ProcessHost implements Host {
   }
 
   kill(): void {
-    if (this.pid !== undefined) this.killing ??= killTree(this.pid);
+    if (this.pid !== undefined) this.killing ??= killTree(this.pid, this.env[gpuOwnerVariable]);
   }
 
   private send(m: ToProcess): void {

@@ -14,14 +14,21 @@ export interface Entry {
 
 const pollMs = 10;
 
-/** killTree resolves when every process of the tree that may be signalled is dead. It never rejects. */
-export async function killTree(root: number): Promise<void> {
+/** gpuOwnerVariable identifies a handler process in the environment of everything that inherits its GPUs. */
+export const gpuOwnerVariable = "FAIRLANE_GPU_OWNER";
+
+/**
+ * killTree resolves when every process of the tree that may be signalled is dead. It never rejects. On Linux,
+ * `gpuOwner` also finds the detached processes that have lost their parent.
+ */
+export async function killTree(root: number, gpuOwner?: string): Promise<void> {
   if (process.platform === "win32") {
     await output("taskkill", "/T", "/F", "/PID", String(root));
     return void kill(root);
   }
+  const isHeir = (pid: number) => readProc(`${pid}/environ`).includes(`${gpuOwnerVariable}=${gpuOwner}\0`);
   // A descendant in another group loses its parent, so the next round would not find it.
-  for (let dying: number[] = []; ; await sleep(pollMs)) {
+  for (let dying = gpuOwner ? idsIn("").filter(isHeir) : []; ; await sleep(pollMs)) {
     const members = await treeOf(root, dying);
     members.sort((a, b) => Number(a.pid === process.pid) - Number(b.pid === process.pid));
     dying = members.map(({ pid }) => pid).filter(kill);

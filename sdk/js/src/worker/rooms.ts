@@ -5,6 +5,7 @@ import type { Handling } from "./execute.js";
 import type { RoomData } from "./messages.js";
 import { firstInstance } from "./portable.js";
 import { ProcessHost } from "./process-host.js";
+import { gpuOwnerVariable } from "./process-tree.js";
 import { room as program } from "./programs.js";
 import { Room } from "./room-handle.js";
 import type { Running } from "./run.js";
@@ -109,7 +110,10 @@ export class Rooms {
     const { file, stopMs, log, processes } = this,
       setup = { program, file, stopMs },
       names = processes?.gpuNames,
-      env = names && { CUDA_VISIBLE_DEVICES: gpus.map((gpu) => names[gpu]).join() || "-1" };
+      env = names && {
+        CUDA_VISIBLE_DEVICES: gpus.map((gpu) => names[gpu]).join() || "-1",
+        [gpuOwnerVariable]: gpus.length > 0 ? crypto.randomUUID() : "",
+      };
     // Outside the job's context, because the room outlives it.
     const room = current.exit(
       () =>

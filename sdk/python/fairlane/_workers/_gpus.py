@@ -15,6 +15,7 @@ from .._run import MAX_DEVICES
 
 GPU = "gpu"  # the resource
 VARIABLE = "CUDA_VISIBLE_DEVICES"
+OWNER = "FAIRLANE_GPU_OWNER"  # identifies a handler process in the environment of everything that inherits its GPUs
 _starting = threading.Lock()  # all workers of a process share its environment
 
 
@@ -49,8 +50,8 @@ def value(known: Sequence[str], indexes: Sequence[int]) -> str:
 
 
 @contextlib.contextmanager
-def starting_with(visible: str | None) -> Generator[None]:
-    """Give the process that is started in this block that value of the variable. None: the worker's own."""
+def starting_with(visible: str | None, owner: str) -> Generator[None]:
+    """Give the process that is started in this block these values of the two variables. None: the worker's own."""
     with _starting:
         if visible is None:
             yield
@@ -60,13 +61,15 @@ def starting_with(visible: str | None) -> Generator[None]:
         # multiprocessing takes no environment, and it imports the main module before any of our code runs. Unlike an assignment
         # to os.environ, putenv leaves what other threads read there unchanged.
         os.putenv(VARIABLE, visible)
+        os.putenv(OWNER, owner)
         try:
             yield
         finally:
-            if (own := os.environ.get(VARIABLE)) is None:
-                os.unsetenv(VARIABLE)
-            else:
-                os.putenv(VARIABLE, own)
+            for name in (VARIABLE, OWNER):
+                if (own := os.environ.get(name)) is None:
+                    os.unsetenv(name)
+                else:
+                    os.putenv(name, own)
 
 
 def restore(visible: str | None) -> None:

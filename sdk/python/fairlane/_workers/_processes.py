@@ -57,6 +57,7 @@ class _Child:
     def __init__(self, seat: Seat, visible_gpus: str | None) -> None:
         self.seat = seat
         self.visible_gpus = visible_gpus
+        self._gpu_owner = os.urandom(16).hex()
         context = multiprocessing.get_context("spawn")
         self.pipe: Any
         self.pipe, theirs = context.Pipe()
@@ -67,7 +68,7 @@ class _Child:
                 for end in (self.pipe, theirs):
                     os.set_blocking(end.fileno(), True)  # gevent's sockets are not
             self.process = context.Process(target=_child.main, args=(theirs, their_notes), name=PROCESS)
-            with _gpus.starting_with(visible_gpus):
+            with _gpus.starting_with(visible_gpus, self._gpu_owner):
                 self.process.start()
         self.pid = self.process.pid or 0
         self.deadline = clock() + STARTUP  # when it is killed
@@ -110,6 +111,7 @@ class _Child:
     def _doom_gpu_users(self) -> None:
         if self.seat.gpus and not self.gone.is_set():  # all its descendants have its GPUs, which the next process will get
             self.doomed |= _programs.started_by(self.pid) or set()
+            self.doomed |= {one for one in _programs.with_variable(_gpus.OWNER, self._gpu_owner) if one.pid != self.pid}
 
     def kill(self) -> None:
         self._doom_gpu_users()

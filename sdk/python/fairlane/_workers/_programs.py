@@ -58,6 +58,16 @@ def started_by(leader: int, without: set[Program] | None = None) -> set[Program]
     return {one for one in found if one.pid != leader}
 
 
+def with_variable(name: str, value: str) -> set[Program]:
+    """List the processes that started with an environment variable. This also finds those that have lost their parent."""
+    found: set[Program] = set()
+    for program in table() or ():
+        with contextlib.suppress(OSError), open(f"/proc/{program.pid}/environ", "rb") as file:
+            if f"{name}={value}".encode() in file.read().split(b"\0"):
+                found.add(program)
+    return found
+
+
 def members(live: Table, leader: int) -> set[Program]:
     """List the processes of a session, including its leader, and their descendants."""
     return _with_descendants(live, {one for one, (_, session) in live.items() if session == leader})
