@@ -17,7 +17,7 @@ type kubelet struct {
 	t       *testing.T
 	running sync.WaitGroup
 	cancels map[string]context.CancelFunc // by the pod's UID
-	proxied map[string]bool               // Service addresses
+	proxied sync.Map                      // a Service's name by its address, which a later Service can get again
 
 	mu       sync.Mutex
 	backends map[string][]string  // by the Service's name
@@ -32,7 +32,7 @@ type podRecord struct {
 }
 
 func startKubelet(t *testing.T, m *machine) *kubelet {
-	k := &kubelet{machine: m, t: t, cancels: map[string]context.CancelFunc{}, proxied: map[string]bool{}, pods: map[string]podRecord{}, held: map[string]bool{}}
+	k := &kubelet{machine: m, t: t, cancels: map[string]context.CancelFunc{}, pods: map[string]podRecord{}, held: map[string]bool{}}
 	k.running.Go(func() {
 		for pause(t.Context(), 500*time.Millisecond) {
 			if err := errors.Join(k.syncPods(), k.syncServices()); err != nil {
@@ -234,10 +234,14 @@ func (k *kubelet) syncServices() error {
 			continue
 		}
 		hosts = append(hosts, ip+" "+name+" "+name+"."+s.Metadata.Namespace+".svc")
-		if !k.proxied[ip] {
-			k.proxied[ip] = true
-			_, err := run("ip", "address", "add", ip+"/32", "dev", "bridge0")
-			if err = errors.Join(err, forward(fmt.Sprintf("%s:%d", ip, s.Spec.Ports[0].Port), func() string { return k.backend(name) })); err != nil {
+		address := fmt.Sprintf("%s:%d", ip, s.Spec.Ports[0].Port)
+		if _, known := k.proxied.Swap(address, name); !known {
+			target := func() string {
+				current, _ := k.proxied.Load(address)
+				return k.backend(current.(string))
+			}
+			_, err := run("ip", "address", "replace", ip+"/32", "dev", "bridge0")
+			if err = errors.Join(err, forward(address, target)); err != nil {
 				return err
 			}
 		}
