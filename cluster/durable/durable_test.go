@@ -27,7 +27,7 @@ var passing = map[string]string{
 	"internal/options/gen":                 "generated source, which can be generated again",
 	"internal/buildinfo/gen":               "generated source, which can be generated again",
 	"internal/replaylog":                   "test data, which can be recorded again",
-	"cluster/internal/payloads":            "payloads are rebuilt from the log and the snapshot",
+	"cluster/internal/diskio":              "unnamed files of payloads, which are rebuilt from the log and the snapshot",
 	"cluster/durable":                      "this package",
 	"cluster/owner":                        "called by this package",
 }

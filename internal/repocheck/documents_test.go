@@ -97,10 +97,12 @@ func TestPages(t *testing.T) {
 		known += files[path]
 	}
 	// The Python worker's commands and the test clusters have no generated reference.
-	for _, path := range []string{"__main__.py", "_workers/_flags.py", "django/management/commands/fairlane_worker.py", "testing.py", "_binary.py"} {
+	for _, path := range []string{"__main__.py", "_workers/_flags.py", "django/management/commands/fairlane_worker.py", "testing.py", "_binary.py", "_workers/_gpus.py"} {
 		known += files["sdk/python/fairlane/"+path]
 	}
 	known += " fairlane_server" // a wheel, not a metric
+	// Node.js has these flags.
+	known += " --import --inspect --max-old-space-size"
 	words := strings.FieldsFunc(known, func(r rune) bool { return r != '_' && r != '-' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	for path, text := range files {
 		if !isManual(path) {
