@@ -42,14 +42,18 @@ func losesLimit(before, after *logv1.Limits) bool {
 	return slices.ContainsFunc(SplitLimits(before.GetLimitedBy()), func(entry string) bool { return !slices.Contains(kept, entry) })
 }
 
-func (o *Outcome) noteDropped(of *logv1.EnqueueOutcome, names []string) {
+// jobPlace is the index of an enqueue among the commands of its batch, and of one of its jobs.
+type jobPlace struct{ command, job int }
+
+func (m *machine) noteDropped(job int, names []string) {
 	if len(names) == 0 {
 		return
 	}
-	if o.dropped == nil {
-		o.dropped = map[*logv1.EnqueueOutcome][]string{}
+	out := &m.batch.out
+	if out.dropped == nil {
+		out.dropped = map[jobPlace][]string{}
 	}
-	o.dropped[of] = names
+	out.dropped[jobPlace{int(m.batch.place), job}] = names
 }
 
 // ResultForCaller returns Results[i], or a copy of it that also names the options that debounced
@@ -59,8 +63,8 @@ func (o *Outcome) ResultForCaller(i int) *logv1.Result {
 	if len(o.dropped) == 0 {
 		return result
 	}
-	for at, one := range o.Results[i].GetEnqueue().GetOutcomes() {
-		if names := o.dropped[one]; names != nil {
+	for at := range o.Results[i].GetEnqueue().GetOutcomes() {
+		if names := o.dropped[jobPlace{i, at}]; names != nil {
 			if result == o.Results[i] {
 				result = proto.CloneOf(result)
 			}

@@ -23,7 +23,7 @@ func (m *machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 		}
 	}
 	for i, n := range jobs {
-		m.enqueueOne(m.asUser(n), outcomes[i])
+		m.enqueueOne(i, m.asUser(n), outcomes[i])
 	}
 	m.runDeferred()
 }
@@ -62,7 +62,7 @@ func (m *machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome)
 	return nil
 }
 
-func (m *machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
+func (m *machine) enqueueOne(i int, n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	var a admission
 	if out.Refusal = m.admit(nil, m.batch.by, n, &a); out.Refusal != nil {
 		return
@@ -74,7 +74,7 @@ func (m *machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	if out.Job, out.Deduplicated = a.holder, a.holder != 0; !out.Deduplicated {
 		out.Job = m.create(n, &a)
 	} else if a.replaces {
-		m.batch.out.noteDropped(out, m.debounce(a.holder, n, &a.demand))
+		m.noteDropped(i, m.debounce(a.holder, n, &a.demand))
 	}
 	if n.GetIdempotencyKey() != "" {
 		m.addKey(n, a.hash, out.Job)

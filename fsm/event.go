@@ -135,7 +135,7 @@ type Outcome struct {
 	// More: due timers are left; apply another batch at once.
 	More bool
 
-	dropped map[*logv1.EnqueueOutcome][]string // see ResultForCaller
+	dropped map[jobPlace][]string // see ResultForCaller
 }
 
 // current is what Apply gathers while a batch runs.
