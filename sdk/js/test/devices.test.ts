@@ -72,7 +72,7 @@ test("options that cannot take effect are rejected with a remedy", async (t) => 
   const worker = (o: Partial<WorkerOptions>) => new Worker(connect(t), { lanes: "a:1", ...o });
   for (const resources of [undefined, { gpu: 1025 }])
     assert.throws(() => worker({ isolateGpus: true, resources }), /declare 1 to 1024 GPUs/);
-  for (const visible of ["", "0", "0,-1,2", "0,,2"])
+  for (const visible of ["", "0", "0,0", "0,-1,2", "0,,2"])
     assert.throws(() => gpuNames(2, visible), /lists only [01];/);
   assert.throws(() => worker({ enforceMemory: "yes" as never }), /expected true or false/);
   assert.throws(() => worker({}).handle("a", () => {}, { processes: true } as never), /only for handleIn/);

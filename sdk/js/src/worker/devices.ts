@@ -68,11 +68,11 @@ export function gpuNames(count: number | undefined, visible = process.env["CUDA_
   if (visible === undefined) return Array.from({ length: count }, (_, i) => String(i));
   const entries = visible.split(",").map((entry) => entry.trim()),
     end = entries.findIndex((entry) => entry === "" || entry.startsWith("-")), // as CUDA reads it
-    names = end < 0 ? entries : entries.slice(0, end);
+    names = [...new Set(end < 0 ? entries : entries.slice(0, end))];
   if (names.length >= count) return names;
   throw invalid(
     "resources.gpu",
     `${count}, but CUDA_VISIBLE_DEVICES=${JSON.stringify(visible)} lists only ${names.length}`,
-    "declare fewer GPUs, or list more in that environment variable",
+    "declare fewer GPUs, or list more distinct ones in that environment variable",
   );
 }
